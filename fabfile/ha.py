@@ -222,8 +222,8 @@ def migrate(c, guest, to):
 
       fab ha.migrate 100 pve03
     """
-    from pvefleet.ha.move_command import target
-    from pvefleet.ha.move_guest import MigrateGuest
+    from pvefleet.drain.move_command import target
+    from pvefleet.drain.move_guest import MigrateGuest
 
     return MigrateGuest(guest, target(c.fleet, to))
 
@@ -238,8 +238,8 @@ def relocate(c, guest, to):
 
       fab ha.relocate 100 pve03
     """
-    from pvefleet.ha.move_command import target
-    from pvefleet.ha.move_guest import RelocateGuest
+    from pvefleet.drain.move_command import target
+    from pvefleet.drain.move_guest import RelocateGuest
 
     return RelocateGuest(guest, target(c.fleet, to))
 

@@ -39,7 +39,7 @@ def _explained(body: _Body) -> _Body:
 
 _HELP = {
     "nodes": "how many, 2 to 32",
-    "pve": "the Proxmox VE release that is emulated: 9.2, 9.0 or 8",
+    "pve": "the Proxmox VE release that is emulated: 9.2, 9.0, 8, or mixed (9.2 on the last node, else 8)",
     "blank": "leave the nodes alone, without a cluster",
     "guests": "how many sample guests",
     "ha": "leave the sample guests out of HA: nothing fences a node",

@@ -126,7 +126,7 @@ def node_record(spec: LabSpec, machine: Machine, authorized_key: str) -> dict[st
         "name": machine.spec.name,
         "id": machine.spec.id,
         "links": [machine.spec.address(link) for link in LINKS],
-        "pve": spec.pve,
+        "pve": spec.release_of(machine.spec),
         "scale": spec.scale,
         "authorized_key": authorized_key,
         "date_skew": 0.0,

@@ -37,7 +37,7 @@ def protected(spec: LabSpec) -> tuple[str, ...]:
 def commands(spec: LabSpec, sids: tuple[str, ...]) -> Iterator[list[str]]:
     """What is typed: the last guest prefers the first node, the two before are kept apart."""
     first, second = (node.name for node in spec.members[:2])
-    group = ["--group", "prefer-first"] if spec.pve == "8" else []
+    group = ["--group", "prefer-first"] if spec.release_of(spec.members[0]) == "8" else []
     if group:
         yield ["ha-manager", "groupadd", "prefer-first", "--nodes", f"{first}:2,{second}:1"]
     for sid in sids:

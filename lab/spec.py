@@ -21,7 +21,9 @@ OUTSIDE_PORT = 2222
 BMC_PORT = 8443
 BMC_FAULTS = ("ok", "hang", "deny", "lie")
 """Of a management controller: well; never answers; refuses every login; says off and obeys, and does nothing."""
-RELEASES = {"9.2": "trixie", "9.0": "trixie", "8": "bookworm"}
+MIXED = "mixed"
+"""A cluster in the middle of its upgrade: the last node has Proxmox VE 9.2, the others 8."""
+RELEASES = {"9.2": "trixie", "9.0": "trixie", "8": "bookworm", MIXED: "trixie"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,6 +131,12 @@ class LabSpec:
     def qnetd(self) -> NodeSpec:
         """The host beside the cluster that a QNetd server runs on, once it is asked for."""
         return NodeSpec(QNETD, QNETD_ID, self.block)
+
+    def release_of(self, node: NodeSpec) -> str:
+        """The Proxmox VE release that a node plays."""
+        if self.pve != MIXED:
+            return self.pve
+        return "9.2" if node.id == self.nodes else "8"
 
     def to_json(self) -> str:
         """One line that ``from_json`` reads back."""

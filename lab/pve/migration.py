@@ -10,7 +10,7 @@ import json
 import os
 import shlex
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from . import arguments, cfs, guest_config, guests, locking, migration_scan, parcel, storage, tasks
@@ -59,6 +59,19 @@ def migrate(kind: Kind) -> Command:
     return command
 
 
+def by_ha(kind: Kind, vmid: int, target: str, start: Callable[[], None]) -> bool:
+    """Migrate a guest as HA's agent does, and return whether it got there.
+
+    One that HA has recovered here without its disks, which are on the dead node, goes as it came.
+
+    Args:
+        kind, vmid, target: which one, and where.
+        start: has the target start a machine that runs here.
+    """
+    move = _Migration(kind, vmid, target, local_disks=True, start=start)
+    return tasks.status_of(_TASKS[kind.name], str(vmid), move.work, tag="pve-ha-lrm") == "OK"
+
+
 def _refuse_elsewhere(vmid: int, target: str) -> None:
     """A machine that runs and is replicated goes to where its copies are."""
     targets = [one.target for one in config.of_guest(vmid)]
@@ -71,11 +84,15 @@ def _refuse_elsewhere(vmid: int, target: str) -> None:
 class _Migration:
     """One guest on its way."""
 
-    def __init__(self, kind: Kind, vmid: int, target: str, *, local_disks: bool) -> None:
+    def __init__(
+        self, kind: Kind, vmid: int, target: str, *, local_disks: bool, start: Callable[[], None] | None = None
+    ) -> None:
+        self._start = start
         self._kind, self._vmid, self._target = kind, vmid, target
         self._local_disks = local_disks
         self._remote = Remote(target)
         self._running = bool(guests.pid(kind, vmid))
+        self._live = self._running and kind is QEMU
 
     def work(self, task: Task) -> None:
         """Do it, and say how long it took."""
@@ -131,6 +148,8 @@ class _Migration:
         whole = guest_config.load(self._kind, self._vmid)
         job = next((one for one in config.of_guest(self._vmid) if one.target == self._target), None)
         mine = self._scan(whole, job=job is not None)
+        if self._start:
+            mine = [one for one in mine if storage.exists(one.volume, Store())]
         replicated = [one.volume for one in mine if one.replicated]
         rest = [one for one in mine if not one.replicated]
         if replicated:
@@ -153,14 +172,13 @@ class _Migration:
         Raises:
             CommandError: something does not.
         """
-        live = self._running and self._kind is QEMU
         mine, errors = migration_scan.scan(
             self._kind,
             self._vmid,
             whole,
             storage.read(),
             target=self._target,
-            running=live,
+            running=self._live,
             job=job,
             local_disks=self._local_disks,
         )
@@ -183,7 +201,7 @@ class _Migration:
         for one in rest:
             volume = one.volume
             if volume.storage.is_zfs:
-                self._send(volume, live=self._running and self._kind is QEMU and one.attached)
+                self._send(volume, live=self._live and one.attached)
             elif volume.storage.has_files:
                 options = ["-with-snapshots", str(int(volume.name.endswith(".qcow2")))]
                 command = ["pvesm", "import", volume.id, "tar", "-", *options]
@@ -225,7 +243,9 @@ class _Migration:
                     job.options["source"] = self._target
         words = [program(self._kind)]
         self._remote.run([*words, "unlock", str(self._vmid)], _say)
-        if self._running:
+        if self._running and self._start:
+            self._start()
+        elif self._running:
             self._remote.run([*words, "start", str(self._vmid)], _say)
 
 

@@ -31,8 +31,8 @@ from pvefleet.guests.copy_fit import WantedCopy, nothing_lost
 from pvefleet.guests.guest_lanes import TASK_SECONDS, Limits, PlacedGuest
 from pvefleet.guests.guest_marks import WORDS
 from pvefleet.guests.replication_view import JobPlace, replication_view
-from pvefleet.ha import move_guest
-from pvefleet.ha.move_guest import MigrateGuest
+from pvefleet.ha import move_order
+from pvefleet.ha.move_order import MIGRATE, MoveOrder
 from pvefleet.replication.replication_run import run_step
 from pvefleet.replication.replication_steps import COMMAND_SECONDS, COPY_READS, WITHIN, enable_step
 
@@ -77,7 +77,7 @@ class Premise:
     trips: tuple[Migration, ...]
     from_copies: tuple[FromCopy, ...] = ()
     names: Mapping[str, str] = field(default_factory=dict)
-    orders: tuple[move_guest.Premise, ...] = ()
+    orders: tuple[move_order.Premise, ...] = ()
     going: tuple[int, ...] = ()
     spread: tuple[Migration, ...] = field(default=(), compare=False)
     takers: Mapping[str, str] = field(default_factory=dict, compare=False)
@@ -148,7 +148,7 @@ class _Migrating(Procedure[Premise]):
             takers = {one.target: pve_names[one.target] for one in plan.migrations}
             going = tuple(one.vmid for one in plan.migrations)
             return Premise("", (), going=going, spread=plan.migrations, takers=takers)
-        orders: dict[str, move_guest.Premise] = {}
+        orders: dict[str, move_order.Premise] = {}
         for order in (one.premise(facts) for one in _orders(plan)):
             # Who is kept together goes by one order.
             if not any(order.sid in other.along for other in orders.values()):
@@ -158,7 +158,7 @@ class _Migrating(Procedure[Premise]):
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a lane for each guest: one that fails keeps no other."""
         for order in premise.orders:
-            yield from MigrateGuest(order.sid, self.to).lanes(order)
+            yield from MoveOrder(MIGRATE, order.sid, self.to).lanes(order)
         for guest in (*(one for one in premise.trips if not one.ha), *premise.spread):
             place = PlacedGuest(guest.vmid, guest.type, guest.source)
             target = premise.takers.get(guest.target, premise.target)
@@ -233,9 +233,9 @@ class _Migrating(Procedure[Premise]):
         )
 
 
-def _orders(plan: MigrationPlan) -> tuple[MigrateGuest, ...]:
+def _orders(plan: MigrationPlan) -> tuple[MoveOrder, ...]:
     """Return what HA is told to do."""
-    return tuple(MigrateGuest(one.ha, one.target) for one in plan.migrations if one.ha)
+    return tuple(MoveOrder(MIGRATE, one.ha, one.target) for one in plan.migrations if one.ha)
 
 
 def _unused(guest: Migration, step: Step) -> Step:

@@ -196,9 +196,12 @@ class Destination:
     accepted: Collection[str]
     last_writes: dict[int, Finding] = field(default_factory=dict)
 
-    def hindrance(self, guest: Guest, *, by_ha: bool = False) -> str:
-        """Return why the guest cannot go there; empty where nothing speaks against it. *by_ha*: does HA move it?"""
-        return next(_hindrances(self, guest, self.jobs.get(guest.vmid), by_ha=by_ha), "")
+    def hindrance(self, guest: Guest, *, by_ha: bool = False, live: bool = True) -> str:
+        """Return why the guest cannot go there; empty where nothing speaks against it.
+
+        *by_ha*: does HA move it? *live*: does a machine that runs go without a stop?
+        """
+        return next(_hindrances(self, guest, self.jobs.get(guest.vmid), by_ha=by_ha, live=live), "")
 
     def take(self, guest: Guest) -> None:
         """Count in a guest that nothing hinders: less is left for the next."""
@@ -255,7 +258,9 @@ def destination(
     )
 
 
-def _hindrances(seen: Destination, guest: Guest, job: ReplicationJob | None, *, by_ha: bool) -> Iterator[str]:
+def _hindrances(
+    seen: Destination, guest: Guest, job: ReplicationJob | None, *, by_ha: bool, live: bool
+) -> Iterator[str]:
     """Yield why the guest cannot go."""
     there, running = seen.place, guest.state is GuestState.RUNNING
     if there is None:
@@ -278,7 +283,7 @@ def _hindrances(seen: Destination, guest: Guest, job: ReplicationJob | None, *, 
             # Nothing but its start on the other node asks for them.
             yield from wanted.devices
         clones = _clones(seen, guest) if wanted.template else ()
-        migrating = MigratingGuest(guest.vmid, guest.type, guest.conf, running, job.id if job else "", clones)
+        migrating = MigratingGuest(guest.vmid, guest.type, guest.conf, running and live, job.id if job else "", clones)
         yield from obstacles(migrating, seen.storages, there)
         yield from there.unfit(wanted)
         source = seen.pools.get(guest.node)
@@ -294,7 +299,7 @@ def _hindrances(seen: Destination, guest: Guest, job: ReplicationJob | None, *, 
             yield f"no replication job leads to {there.name}"
         if job and job.remove_job:
             yield f"its job {job.id} is being removed"
-        if running and (unlike := _unlike(seen, guest)):
+        if running and live and (unlike := _unlike(seen, guest)):
             yield unlike
         if job:
             yield from _overwritten(seen, guest, job)

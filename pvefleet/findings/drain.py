@@ -66,3 +66,12 @@ HA_WOULD_MOVE_IT_BACK = Kind(
     "Choose a node that its rules prefer. Or have it stay where it is put: fab ha.set {guest} --failback=no",
     acceptable=True,
 )
+
+MIGRATION_WOULD_FAIL = Kind(
+    "DRN-W-0009",
+    "the guest would not get there, or not run there",
+    "HA looks neither at disks and devices, nor at free memory. It begins the migration, and where that fails, leaves "
+    "the guest where it was; one that it has shut down for it is started again.",
+    "Mend what keeps it. Whether another node could take it: fab node.drain {node} --plan",
+    acceptable=True,
+)

@@ -13,10 +13,10 @@ from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.corosync.refresh_node import RefreshNode
 from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.corosync.test_link import TestLink as LinkTest
+from pvefleet.drain.move_guest import MigrateGuest
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Procedure
 from pvefleet.evidence.expected_votes import Expected
-from pvefleet.ha.move_guest import MigrateGuest
 from pvefleet.snapshots.create_snapshots import CreateSnapshots
 from pvefleet.snapshots.delete_snapshots import PruneSnapshots
 from pvefleet.snapshots.retention import Keep
@@ -25,8 +25,8 @@ from pvefleet.snapshots.unlock_guest import UnlockGuest
 from tests.corosync import test_refresh_node as refreshing
 from tests.corosync import test_set_totem as setting
 from tests.corosync import test_test_link as testing
+from tests.drain import test_move_guest as moving
 from tests.evidence import test_expected_votes as expecting
-from tests.ha import test_move_guest as moving
 from tests.snapshots import test_create_snapshots as creating
 from tests.snapshots import test_delete_snapshots as deleting
 from tests.snapshots import test_rollback_guest as returning

@@ -14,6 +14,7 @@ import pytest
 from pvefleet.certificates.acme_checks import acme_report
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.finding import Finding
+from pvefleet.drain.move_guest import MigrateGuest
 from pvefleet.drain.reboot_nodes import Reboot, UpdateAndReboot
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.drain.shutdown_node import Shutdown
@@ -22,7 +23,6 @@ from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.guests.guest_list import guest_list
 from pvefleet.guests.selector import parse
 from pvefleet.ha.checks import ha_report
-from pvefleet.ha.move_guest import MigrateGuest
 from pvefleet.ha.what_if import Supposition, what_if
 from pvefleet.replication.checks import replication_report
 from pvefleet.snapshots.checks import snapshot_list
@@ -720,6 +720,7 @@ CASES = (
     Case("DRN-I-0006", of_move, two_under_ha, among_guests("positive")),
     Case("DRN-E-0007", of_move, two_under_ha, among_guests("negative")),
     Case("DRN-W-0008", of_move, inhabited, lambda world: world.node_affinity("home", "vm:103", "pve02", strict=True)),
+    Case("DRN-W-0009", of_move, inhabited, lambda w: w.vm(103, "pve02", "hostpci0: 01:00.0\n", status="running")),
     Case("CEP-E-0001", of_reboot, with_ceph, lambda world: setattr(world.ceph, "min_size", 3)),
     Case("CEP-W-0002", of_reboot, with_ceph, noout_left),
     Case("RBT-I-0001", of_next_boot, three, says("next-boot", "running 6.8.12-9-pve\ninstalled 6.14.8-2-pve\n")),

@@ -21,6 +21,7 @@ from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.corosync.test_link import TestLink
 from pvefleet.drain.drain_node import Drain, Undrain
+from pvefleet.drain.move_guest import MigrateGuest, RelocateGuest
 from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.drain.shutdown_node import Shutdown
@@ -36,7 +37,6 @@ from pvefleet.ha.disarm import ArmHa, DisarmHa
 from pvefleet.ha.manage_groups import AddGroup, RemoveGroup, SetGroup
 from pvefleet.ha.manage_guests import AddGuests, DisableGuests, EnableGuests, RemoveGuests, SetGuests
 from pvefleet.ha.manage_rules import AddRule, RemoveRule, SetRule
-from pvefleet.ha.move_guest import MigrateGuest, RelocateGuest
 from pvefleet.ha.recover_guest import RecoverGuest
 from pvefleet.ha.rule_wish import RuleWish
 from pvefleet.joining.create import Create
@@ -60,9 +60,9 @@ from pvefleet.snapshots.unlock_guest import UnlockGuest
 from tests.corosync import test_change_links as linking
 from tests.corosync.test_refresh_node import staged as asleep
 from tests.corosync.test_test_link import staged as cut
+from tests.drain.test_move_guest import staged as managed
 from tests.ha.test_disarmed_ha import disarmed
 from tests.ha.test_disarmed_ha import staged as with_ha
-from tests.ha.test_move_guest import staged as managed
 from tests.ha.test_recover import given_up
 from tests.joining.test_create import staged as apart
 from tests.joining.test_reset_node import staged as removed

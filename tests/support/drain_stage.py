@@ -241,6 +241,11 @@ def inhabited(count: int = 3) -> DrainWorld:
     world.ct(102, "pve02", "memory: 512\nrootfs: nas:102/vm-102-disk-0.raw,size=4G\n", status="running")
     world.vm(110, "pve01", CONF.format(110), status="running")
     world.add("vm:103", "pve02")
+    return with_storages(world)
+
+
+def with_storages(world: DrainWorld) -> DrainWorld:
+    """Let local storages and a shared one work on every node."""
     for node in world.nodes.values():
         rows = "local dir active 9 1 8 1%\nlocal-zfs zfspool active 9 1 8 1%\nnas nfs active 9 1 8 1%\n"
         node.overrides["room-storages"] = (0, f"Name Type Status Total Used Available %\n{rows}", "")

@@ -171,9 +171,10 @@ class Crm:
         return found
 
     def _affinities(self, resources: Mapping[str, Mapping[str, str]]) -> Affinities:
-        if versions.of(self._settings.pve) >= versions.RULES:
+        groups = self._files.groups()
+        if versions.of(self._settings.pve) >= versions.RULES and not groups:
             return from_rules(self._files.rules())
-        return from_groups(self._files.groups(), resources)
+        return from_groups(groups, resources)
 
     def _stop(self) -> None:
         self.log("server received shutdown request")

@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 import syslog
 import time
+from functools import partial
 
-from lab.pve import guests
+from lab.pve import guests, migration
 from lab.pve.cfs import CommandError
 from lab.pve.guests import LXC, QEMU, Kind
 from lab.pve.layout import ETC_PVE, NodeSettings
@@ -35,7 +36,7 @@ def _stop(kind: Kind, vmid: int) -> int:
 
 
 def _move(kind: Kind, vmid: int, target: str, *, live: bool) -> int:
-    """Move the configuration; a VM that runs is running on the target before it ends here."""
+    """Migrate it; a VM that runs goes on there."""
     here = ETC_PVE / guests.path(kind, vmid)
     if not here.exists():
         return WRONG_NODE
@@ -47,11 +48,7 @@ def _move(kind: Kind, vmid: int, target: str, *, live: bool) -> int:
         guests.stop(kind, vmid)
     elif running:
         time.sleep(MIGRATE_SECONDS * NodeSettings.load().ha_scale)
-    os.rename(here, ETC_PVE / "nodes" / target / guests.DIRECTORIES[kind.name] / here.name)  # noqa: PTH104
-    if live and running:
-        _start_on(target, vmid)
-        guests.stop(kind, vmid)
-    return SUCCESS
+    return SUCCESS if migration.by_ha(kind, vmid, target, partial(_start_on, target, vmid)) else ERROR
 
 
 def _start_on(node: str, vmid: int) -> None:

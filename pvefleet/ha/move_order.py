@@ -1,18 +1,17 @@
-"""``ha.migrate`` and ``ha.relocate``: HA moves a guest that it looks after, and those that a rule keeps with it."""
+"""An order to HA that a guest moves: who goes along, who is in the way, and the step that gives it."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.cluster.ha_status import RuleKind
 from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
-from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.procedure import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.drain import GUEST_IN_THE_WAY, GUESTS_GO_ALONG, HA_TAKES_NO_ORDERS, HA_WOULD_MOVE_IT_BACK
@@ -21,6 +20,11 @@ from pvefleet.ha.guest_steps import obeyed
 from pvefleet.ha.ha_conflicts import Constraint, kept_together
 from pvefleet.ha.ha_placement import judge
 
+MIGRATE, RELOCATE = "migrate", "relocate"
+_HOW = {
+    MIGRATE: "a machine that runs goes live, a container by a short stop",
+    RELOCATE: "shut down here, after 60 s by force, and started there",
+}
 _PATIENCE = 300.0
 _WITHIN = 4 * 3600.0
 """A machine with much memory, or with local disks, takes its time."""
@@ -35,6 +39,7 @@ class Premise:
         through: the HA manager's node; empty where nothing is to be done.
         along: guests that are kept together with it.
         state: what HA wants of it.
+        home: what the cluster calls *source*.
     """
 
     sid: str
@@ -43,25 +48,22 @@ class Premise:
     pve_name: str
     along: tuple[str, ...]
     state: str
+    home: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class _MoveGuest(Procedure[Premise]):
-    """An order to HA that one guest goes to another node; *guest* is its number, its name, or what HA calls it."""
+class MoveOrder:
+    """One guest is to go to another node; *guest* is its number, its name, or what HA calls it."""
 
-    reads: ClassVar[frozenset[Section]] = frozenset({Section.HA, Section.GUESTS})
-    premise_type: ClassVar[type[Premise]] = Premise
-    verb: ClassVar[str]
-    how: ClassVar[str]
-
+    verb: str
     guest: str
     node: str
-    accepted: tuple[str, ...] = ()
 
-    @property
-    def summary(self) -> str:
-        """What it does."""
-        return f"{self.verb} guest {self.guest} to {self.node}"
+    def movers(self, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return what HA calls the guest, and those that go along."""
+        view = ha_view(facts, membership(facts))
+        sid = _sid(facts, view, self.guest)
+        return (sid, *_along(_followed(view), sid))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield who goes along, who is in the way, and that HA takes no order, or would move the guest back."""
@@ -92,46 +94,32 @@ class _MoveGuest(Procedure[Premise]):
             state = view.node_states.get(self.node, "unknown")
             raise Refused(f"HA takes no guest to {self.node}: it calls that node {state}")
         through = "" if service.node == self.node else view.manager.master_node or ""
-        pve_name = next(one.pve_name for one in facts.nodes if one.name == self.node)
+        names = {one.name: one.pve_name for one in facts.nodes}
         state = "stopped" if resource.state in ("stopped", "disabled") else "started"
-        return Premise(sid, service.node, through, pve_name, _along(_followed(view), sid), state)
+        along, home = _along(_followed(view), sid), names.get(service.node, service.node)
+        return Premise(sid, service.node, through, names[self.node], along, state, home)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield the one step; none where the guest is there already."""
-        if not premise.through:
-            return
+        if premise.through:
+            step = self._step(premise, self.node, premise.pve_name)
+            back = self._step(premise, premise.source, premise.home or premise.source)
+            yield Lane((replace(step, undo=replace(back, id=f"{step.id}/back")),))
+
+    def _step(self, premise: Premise, node: str, pve_name: str) -> Step:
         sids = (premise.sid, *premise.along)
-        step = Step(
+        return Step(
             id=f"{self.verb}/{premise.sid}",
-            title=f"have HA {self.verb} {', '.join(sids)} to {self.node}: {self.how}",
+            title=f"have HA {self.verb} {', '.join(sids)} to {node}: {_HOW[self.verb]}",
             reads=frozenset({Section.HA}),
             gate=(ha_orders.takes_orders, *(partial(ha_orders.carries_out, sid=sid) for sid in sids)),
             patience=_PATIENCE,
-            act=(ha_orders.move(premise.through, self.verb, premise.sid, premise.pve_name),),
-            done=(partial(ha_orders.is_on, sid=premise.sid, node=self.node),),
+            act=(ha_orders.move(premise.through, self.verb, premise.sid, pve_name),),
+            done=(partial(ha_orders.is_on, sid=premise.sid, node=node),),
             settled=(partial(obeyed, sid=premise.sid, state=premise.state),),
             within=_WITHIN,
             atomic=True,
         )
-        yield Lane((step,))
-
-
-@dataclass(frozen=True, slots=True)
-class MigrateGuest(_MoveGuest):
-    """Have HA migrate a guest."""
-
-    name: ClassVar[str] = "ha.migrate"
-    verb: ClassVar[str] = "migrate"
-    how: ClassVar[str] = "a machine that runs goes live, a container by a short stop"
-
-
-@dataclass(frozen=True, slots=True)
-class RelocateGuest(_MoveGuest):
-    """Have HA shut a guest down, move it, and start it again."""
-
-    name: ClassVar[str] = "ha.relocate"
-    verb: ClassVar[str] = "relocate"
-    how: ClassVar[str] = "shut down here, after 60 s by force, and started there"
 
 
 def _sid(facts: ClusterFacts, view: HaView, guest: str) -> str:

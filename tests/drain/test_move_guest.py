@@ -10,12 +10,13 @@ import pytest
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.cluster.verdict import Verdict
 from pvefleet.core.errors import UsageError
+from pvefleet.drain.move_guest import MigrateGuest, RelocateGuest
 from pvefleet.engine import copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.facts.section import Section
 from pvefleet.ha import ha_orders
-from pvefleet.ha.move_guest import MigrateGuest, RelocateGuest
 from tests.support import branches
+from tests.support.drain_stage import CONF, DrainWorld, with_storages
 from tests.support.ha_world import HaWorld
 from tests.support.stage import Process, Stage
 from tests.support.takeover import take_up
@@ -65,10 +66,11 @@ class HaStage(Stage):
 
 def staged(folder: Path, *, loses: int = 0, refuses: str = "") -> HaStage:
     """100 and 101 run on pve02 under HA; 102, which runs there too, does not know HA."""
-    world = HaWorld(3)
+    world = with_storages(DrainWorld())
+    for vmid in (100, 101, 102):
+        world.vm(vmid, "pve02", f"name: vm{vmid}\n{CONF.format(vmid)}", status="running")
     for vmid in (100, 101):
         world.add(f"vm:{vmid}", "pve02")
-    world["pve02"].vms[102] = "running"
     stage = HaStage(folder, world, moves)
     for name, text in {"ha-manager": _MANAGER, "journalctl": _JOURNAL, "sleep": "#!/bin/sh\n"}.items():
         (folder / "shims" / name).write_text(text)
@@ -195,6 +197,28 @@ def test_a_guest_that_ha_would_move_back_goes_only_if_that_is_accepted(tmp_path:
     assert plan(stage, MigrateGuest("100", "pve03"), Accept("DRN-W-0008", "vm:100", "for a minute")).refusals == ()
 
 
+def test_what_keeps_a_machine_from_going_live_is_said_before_with_the_way_that_works(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    stage.world.vm(100, "pve02", f"cpu: host\n{CONF.format(100)}", status="running")
+    stage.world.models["pve03"] = "EPYC 2"
+
+    refused = plan(stage, MigrateGuest("100", "pve03"))
+
+    assert refused.refusals == ("DRN-W-0009:vm:100",)
+    assert refused.findings[0].fix.endswith("fab ha.relocate 100 pve03 --plan")
+    assert plan(stage, RelocateGuest("100", "pve03")).refusals == ()
+
+
+@pytest.mark.parametrize("kind", [MigrateGuest, RelocateGuest])
+@pytest.mark.parametrize("conf", ["hostpci0: 0000:01:00.0\n", "memory: 9999999\n"])
+def test_one_that_has_to_go_along_and_cannot_keeps_both(tmp_path: Path, kind: Any, conf: str) -> None:
+    stage = staged(tmp_path)
+    stage.world.vm(101, "pve02", conf, status="running")
+    stage.world.resource_affinity("pair", "positive", "vm:100,vm:101")
+
+    assert plan(stage, kind("100", "pve03")).refusals == ("DRN-W-0009:vm:101",)
+
+
 def test_where_it_is_already_nothing_is_done(tmp_path: Path) -> None:
     assert plan(staged(tmp_path), MigrateGuest("100", "pve02")).steps == ()
 
@@ -215,17 +239,20 @@ def test_a_node_in_maintenance_takes_none(tmp_path: Path) -> None:
     )
 
 
-def test_killed_at_any_moment_and_resumed_it_gets_there(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("how", "state", "node"), [(runs.resume, RunState.DONE, "pve03"), (runs.undo, RunState.UNDONE, "pve02")]
+)
+def test_killed_at_any_moment_it_gets_there_or_home(tmp_path: Path, how: Any, state: RunState, node: str) -> None:
     def begin(process: Process) -> None:
         procedure = MigrateGuest("100", "pve03")
         planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
         runs.start(planned, process.site(), RUN)
 
     def check(stage: Stage, moment: int) -> None:
-        report = take_up(stage.process("two"), MigrateGuest)
+        report = take_up(stage.process("two"), MigrateGuest, how)
         if report is not None:
-            assert report.state is RunState.DONE, (moment, report.steps)
-            assert place(stage) == "pve03", moment
+            assert report.state is state, (moment, report.steps)
+            assert place(stage) == node, moment
             assert not copies.look(stage.process("three").site()).leases, moment
 
     branches.sweep(tmp_path, staged, begin, check)

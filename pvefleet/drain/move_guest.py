@@ -1,0 +1,82 @@
+"""``ha.migrate`` and ``ha.relocate``: HA moves a guest that it looks after, and those that a rule keeps with it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import ClassVar
+
+from pvefleet.cluster import ssh_trust
+from pvefleet.core.finding import Finding
+from pvefleet.drain.emptying import READS
+from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Section
+from pvefleet.failover.checks import sid
+from pvefleet.failover.migration_plan import MigrationMode, destination
+from pvefleet.findings.drain import MIGRATION_WOULD_FAIL
+from pvefleet.guests.guest_inventory import guest_inventory
+from pvefleet.ha.move_order import MIGRATE, RELOCATE, MoveOrder, Premise
+
+_WHILE_OFF = "It can go with a stop: fab ha.relocate {guest} {to} --plan"
+
+
+@dataclass(frozen=True, slots=True)
+class _MoveGuest(Procedure[Premise]):
+    """One guest goes to another node; *guest* is its number, its name, or what HA calls it."""
+
+    reads: ClassVar[frozenset[Section]] = READS
+    premise_type: ClassVar[type[Premise]] = Premise
+    verb: ClassVar[str]
+
+    guest: str
+    node: str
+    accepted: tuple[str, ...] = ()
+
+    @property
+    def summary(self) -> str:
+        """What it does."""
+        return f"{self.verb} guest {self.guest} to {self.node}"
+
+    @property
+    def _order(self) -> MoveOrder:
+        return MoveOrder(self.verb, self.guest, self.node)
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield what HA has against it, and what it does not look at: disks, devices, room."""
+        yield from self._order.findings(facts)
+        yield from ssh_trust.strangers(facts, {self.node})
+        there, movers = destination(facts, self.node, MigrationMode.MIGRATE), self._order.movers(facts)
+        for guest in guest_inventory(facts).guests:
+            if sid(guest) not in movers or guest.node == self.node:
+                continue
+            if not (why := there.hindrance(guest, by_ha=True, live=self.verb == MIGRATE)):
+                there.take(guest)
+                continue
+            fix = "" if there.hindrance(guest, by_ha=True, live=False) else _WHILE_OFF
+            message, names = f"{sid(guest)} cannot go to {self.node}: {why}", {"node": guest.node, "to": self.node}
+            yield MIGRATION_WOULD_FAIL.finding(sid(guest), message, (), fix=fix, guest=self.guest, **names)
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        """Return where the guest is, and who is told."""
+        return self._order.premise(facts)
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Yield the one step; none where the guest is there already."""
+        return self._order.lanes(premise)
+
+
+@dataclass(frozen=True, slots=True)
+class MigrateGuest(_MoveGuest):
+    """Have HA migrate a guest."""
+
+    name: ClassVar[str] = "ha.migrate"
+    verb: ClassVar[str] = MIGRATE
+
+
+@dataclass(frozen=True, slots=True)
+class RelocateGuest(_MoveGuest):
+    """Have HA shut a guest down, move it, and start it again."""
+
+    name: ClassVar[str] = "ha.relocate"
+    verb: ClassVar[str] = RELOCATE
