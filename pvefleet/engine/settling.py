@@ -19,6 +19,8 @@ _HELD = 1.0
 """Seconds between two looks at what is well and has to stay so."""
 _SHARE = 20
 """Whoever has waited for a minute does not need to know within half a second: a look every 20th of the time."""
+_EAGER = 2.0
+"""Seconds in which most steps are through: one look follows another. Each starts dozens of processes on every node."""
 _SHORTEST = 0.1
 """Seconds that are worth a word: what took less was done at once."""
 _LOOKS = 3
@@ -91,11 +93,13 @@ class Settling:
     def pause(self, now: float) -> float:
         """Return the seconds until another look is worth it.
 
-        No more than half of the time is spent looking. The look that ends the wait ends when its time is over.
+        A long wait spends a quarter of its time looking. The look that ends a hold ends when its time is over.
         """
         if self.held_since is not None:
             return max(0.0, min(_HELD, self.held_since + self.hold + _LATE - self._look - now))
-        return min(_LATEST, max(_SOONEST, self._look / 3, (now - self.start) / _SHARE))
+        waited = now - self.start
+        rest = min(3 * self._look, (waited - _EAGER) / 2)
+        return min(_LATEST, max(_SOONEST, self._look / 3, rest, waited / _SHARE))
 
 
 def _exact(seconds: float) -> str:
