@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
@@ -13,6 +12,7 @@ from parsers import corosync_conf
 from parsers.corosync_conf import CorosyncConf
 from pvefleet.corosync.corosync_edit import with_version
 from pvefleet.corosync.link_edit import link_numbers, without_link
+from tests.support.waiting import last_of
 
 SETTLES = 60.0
 """Seconds in which a configuration that a test puts in place has to run everywhere."""
@@ -51,12 +51,7 @@ def left_behind(lab: Lab, names: Iterable[str] = ()) -> list[str]:
 
 def eventually(holds: Callable[[], bool], seconds: float) -> bool:
     """Wait until something holds, for at most so many seconds, and return whether it does."""
-    end = time.monotonic() + seconds
-    while not holds():
-        if time.monotonic() > end:
-            return False
-        time.sleep(0.5)
-    return True
+    return last_of(holds, bool, seconds)
 
 
 def quorate(lab: Lab) -> bool:

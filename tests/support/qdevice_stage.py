@@ -22,7 +22,7 @@ _SYSTEMD_RUN = f"""\
 while [ "${{1#pvefleet-task-}}" = "$1" ]; do shift; done
 echo "task ${{1#pvefleet-task-}}" >>"$STAGE_ASKED"
 shift 3
-{_NOTE.replace('line=$(basename "$0")', "line=run")}
+{_NOTE.replace(_NOTE.splitlines()[0], "line=run")}
 """
 
 _DISABLE = """\

@@ -43,7 +43,7 @@ def facts_of(world: World, sections: frozenset[Section]) -> ClusterFacts:
 
 
 _NOTE = """\
-line=$(basename "$0")
+line=${0##*/}
 for word in "$@"; do
   case $word in "" | *" "*) line="$line '$word'" ;; *) line="$line $word" ;; esac
 done
@@ -138,6 +138,8 @@ class Stage:
         text = text.replace("/var/lib/pvefleet", str(mine / "pvefleet"))
         text = text.replace("/etc/pve/priv/lock", str(self.root / "locks"))
         text = text.replace("PATH=/usr/local/sbin:", f"PATH={self.root / 'shims'}:/usr/local/sbin:")
+        # Shims that do nothing cost a process each time.
+        text = text.replace("\nunwritable() {", "\nsync() { :; }; logger() { :; }\nunwritable() {")
         # What steps run stands quoted in the script that is piped in.
         text = text.replace("/bin/sh -c ", f"{self.shell} -c ")
         argv = [self.shell if word == "/bin/sh" else word for word in argv]

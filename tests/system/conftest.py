@@ -18,8 +18,10 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
+from lab.spec import MIXED
 from tests.support.corosync_lab import as_made
 from tests.support.labs import at_rest, everywhere, is_sick, replace_later, seen_whole, shared, undisturbed
+from tests.support.waiting import last_of
 
 ROOT = Path(__file__).resolve().parents[2]
 FIRST_BLOCK = 147
@@ -112,13 +114,12 @@ class Operator:
             others: may there be others as well?
             states: what has to be said of nodes besides.
         """
-        end = time.monotonic() + seconds
-        while True:
-            ran = self.status()
+
+        def settled(ran: Ran) -> bool:
             found = set(findings) <= set(ran.findings) if others else ran.findings == list(findings)
-            settled = found and all(ran.node(name)["state"] == state for name, state in states.items())
-            if settled or time.monotonic() > end:
-                return ran
+            return found and all(ran.node(name)["state"] == state for name, state in states.items())
+
+        return last_of(self.status, settled, seconds)
 
 
 def well(operator: Operator, lab: Lab) -> bool:
@@ -127,13 +128,18 @@ def well(operator: Operator, lab: Lab) -> bool:
     A replication job that ran while a node was away has failed, and is tried again five minutes later by itself. Who
     has mended the node runs the job at once.
     """
+
+    def ill(ran: Ran) -> bool:
+        told = {code for code, _ in ran.findings if "-I-" not in code}
+        return ran.exit != 0 and not (lab.spec.pve == MIXED and told == {"VER-W-0001"})
+
     end = time.monotonic() + SETTLE_SECONDS
-    while (ran := operator.status()).exit and time.monotonic() < end:
+    while ill(ran := operator.status()) and time.monotonic() < end:
         for code, job in ran.findings:
             if code in ("REP-E-0001", "REP-W-0002"):
                 for node in lab.names:
                     lab.exec(node, ["pvesr", "run", "--id", job])
-    if ran.exit:
+    if ill(ran):
         # A test that fails here shows it.
         print(ran.out, ran.err)
         return False

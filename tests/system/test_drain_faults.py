@@ -10,15 +10,14 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from lab.launch import free_block
 from tests.support.changing import Changing, resume, standing_still
 from tests.support.corosync_lab import eventually, sh
-from tests.support.labs import shared
-from tests.system.conftest import FIRST_BLOCK, Operator
-from tests.system.test_ha import RESOURCES, Ha, ha, is_well, read
+from tests.support.labs import replace_later
+from tests.system.conftest import Operator
+from tests.system.test_ha import RESOURCES, Ha, ha, is_well, lab_cluster, read
 from tests.system.test_maintenance import NODE, SETTLES, changed, running
 
-__all__ = ["ha"]
+__all__ = ["ha", "lab_cluster"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
 
@@ -30,17 +29,6 @@ REFUSED = 3
 INTERRUPTED = 130
 
 Whole = Callable[..., None]
-
-
-@pytest.fixture
-def lab_cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """Three nodes with guests under HA; a test may name another release of Proxmox VE."""
-    release = getattr(request, "param", "9.2")
-
-    def start() -> Lab:
-        return Lab.up(tmp_path_factory.mktemp("drain"), nodes=3, block=free_block(FIRST_BLOCK), pve=release, tied=True)
-
-    return shared(f"system-drain-{release}", start)
 
 
 @pytest.fixture
@@ -194,10 +182,33 @@ def test_nobody_is_moved_to_a_node_that_somebody_else_empties_meanwhile(
     whole(**{NODE: 1})
 
 
+def test_a_guest_that_ha_moves_between_plan_and_act_is_left_where_it_is(
+    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+) -> None:
+    """The lab's guests have no load: the test gives the order that a manager which balances gives itself."""
+    before, boots = running(lab), ha.boots()
+    assert sh(lab, MANY, "echo 'crs: ha=dynamic,ha-auto-rebalance=1' >/etc/pve/datacenter.cfg")[0] == 0
+
+    draining = Changing(operator.hosts, tmp_path / "one", "node.drain", NODE, "--yes")
+    next(event for event in draining.events() if event["kind"] == "RunEvent")
+    with standing_still(draining):
+        assert sh(lab, MANY, f"ha-manager crm-command relocate ct:102 {SPARE}")[0] == 0
+        assert eventually(lambda: running(lab).get(102) == SPARE, SETTLES), running(lab)
+    code, lines, err = draining.end()
+
+    assert code == 0, (lines[-1:], err)
+    assert running(lab) == before | {102: SPARE, 105: MANY}
+    changed(operator, tmp_path / "two", "node.undrain", NODE)
+    ha.until(lambda ran: is_well(ran) and ha.at_home())
+    assert (running(lab), ha.boots()) == (before | {102: SPARE}, boots)
+
+
 @pytest.mark.parametrize("lab_cluster", ["8"], indirect=True)
 def test_a_drain_goes_by_the_groups_of_proxmox_ve_8(operator: Operator, lab: Lab, whole: Whole, tmp_path: Path) -> None:
     """103 is in a group. Where that leaves it no other node, nobody moves."""
     before = running(lab)
+    assert sh(lab, MANY, "qm delsnapshot 100 pre-upgrade && qm delsnapshot 100 base")[0] == 0, "they keep it there"
+    replace_later()
     change = "ha-manager groupset prefer-first --nodes {} --restricted {}"
     assert sh(lab, MANY, change.format(MANY, 1))[0] == 0
 
@@ -214,4 +225,3 @@ def test_a_drain_goes_by_the_groups_of_proxmox_ve_8(operator: Operator, lab: Lab
 
     changed(operator, tmp_path / "two", "node.undrain", MANY)
     whole()
-    assert sh(lab, MANY, change.format(f"{MANY}:2,{SPARE}:1", 0))[0] == 0

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import sys
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -13,6 +12,7 @@ from typing import Any
 import pytest
 
 from lab.client import Lab
+from tests.support.waiting import last_of
 from tests.system.conftest import Operator, Ran
 
 pytestmark = pytest.mark.lab
@@ -27,11 +27,7 @@ def looked_at(operator: Operator, *more: str) -> Ran:
 
 def until(operator: Operator, fits: Callable[[dict[str, Any]], bool], *more: str, seconds: float = 60.0) -> Ran:
     """Ask for the evidence until it fits; return the last answer either way. Corosync takes a while to miss a node."""
-    end = time.monotonic() + seconds
-    while True:
-        ran = looked_at(operator, *more)
-        if fits(ran.document["proof"]) or time.monotonic() > end:
-            return ran
+    return last_of(lambda: looked_at(operator, *more), lambda ran: fits(ran.document["proof"]), seconds)
 
 
 def signs(ran: Ran) -> set[tuple[str, str, str]]:

@@ -12,6 +12,7 @@ from lab.client import Lab
 from lab.launch import free_block
 from tests.support.labs import shared
 from tests.support.presented import fitting
+from tests.support.waiting import last_of
 from tests.system.conftest import FIRST_BLOCK, Operator, Ran
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
@@ -27,14 +28,19 @@ def read(lab: Lab, path: str) -> str:
     return out.decode() if rc == 0 else ""
 
 
-@pytest.fixture
-def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """A cluster with guests under HA: its nodes are reset when they lose quorum."""
+def lab_with_ha(folders: pytest.TempPathFactory, release: str = "9.2") -> Lab:
+    """Three nodes that are reset when they lose quorum: 100, 102 and 103 are under HA, 105 runs on pve03 without it."""
 
     def start() -> Lab:
-        return Lab.up(tmp_path_factory.mktemp("ha"), nodes=3, block=free_block(FIRST_BLOCK), tied=True)
+        return Lab.up(folders.mktemp("ha"), nodes=3, block=free_block(FIRST_BLOCK), pve=release, tied=True)
 
-    return shared("system-ha", start)
+    return shared(f"system-ha-{release}", start)
+
+
+@pytest.fixture
+def lab_cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Lab:
+    """A test may name another release of Proxmox VE."""
+    return lab_with_ha(tmp_path_factory, getattr(request, "param", "9.2"))
 
 
 class Ha:
@@ -51,12 +57,9 @@ class Ha:
 
     def until(self, true: Callable[[Ran], bool], *, seconds: float = SETTLE_SECONDS) -> Ran:
         """Ask for the status until something is true of it."""
-        end = time.monotonic() + seconds
-        while True:
-            ran = self._operator.fab("ha.status", "--json")
-            if true(ran):
-                return ran
-            assert time.monotonic() < end, ran.out
+        ran = last_of(lambda: self._operator.fab("ha.status", "--json"), true, seconds)
+        assert true(ran), ran.out
+        return ran
 
     def at_home(self) -> bool:
         """Is no guest about to return to a node whose maintenance has ended? Until the manager acts, all look well."""
@@ -180,7 +183,8 @@ def test_a_hung_cluster_file_system_costs_that_nodes_copy_alone(operator: Operat
     assert {row["sid"] for row in ran.document["services"]} == ha.sids
 
 
-def test_a_dead_nodes_guests_are_told_of_until_they_run_elsewhere(lab: Lab, ha: Ha) -> None:
+def test_a_dead_nodes_guests_are_told_of_until_they_run_elsewhere(operator: Operator, lab: Lab, ha: Ha) -> None:
+    foretold = operator.fab("ha.what-if", "--lost", "pve03", "--json").document["guests"]
     lab.kill("pve03")
 
     dead = ha.until(lambda ran: ("NOD-E-0001", "pve03") in ran.findings)
@@ -190,6 +194,8 @@ def test_a_dead_nodes_guests_are_told_of_until_they_run_elsewhere(lab: Lab, ha: 
 
     recovered = ha.until(lambda ran: "pve03" not in {row["node"] for row in ran.document["services"]})
     assert {row["sid"] for row in recovered.document["services"]} == ha.sids
+    places = {row["sid"]: row["node"] for row in recovered.document["services"]}
+    assert places == {row["sid"]: row["target"] for row in foretold if row["under_ha"]}
     assert recovered.document["last_failover"]["source"] == "pve03"
 
 

@@ -1,4 +1,4 @@
-"""HA disarmed and armed where its manager cannot be told: labs that play Proxmox VE 8 and 9.0.
+"""HA disarmed and armed where its manager cannot be told: labs that play Proxmox VE 8, 9.0, and both 8 and 9.2.
 
 The proof is quorum that is lost for longer than a watchdog waits: no node may be reset.
 """
@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from lab.launch import free_block
 from tests.support.changing import Changing
-from tests.support.labs import everywhere, shared
-from tests.system.conftest import FIRST_BLOCK, Operator
+from tests.support.labs import everywhere
+from tests.system.conftest import Operator
 from tests.system.test_ha import Ha, ha, is_well
+from tests.system.test_ha_releases import lab_cluster, release
 
-__all__ = ["ha"]
+__all__ = ["ha", "lab_cluster", "release"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
@@ -27,18 +27,6 @@ OUTAGE = 30.0
 UNITS = ("pve-ha-lrm", "pve-ha-crm")
 
 Fab = Callable[..., int]
-
-
-@pytest.fixture(params=["8", "9.0"])
-def lab_cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """Three nodes with guests under HA."""
-    release = str(request.param)
-
-    def start() -> Lab:
-        folder = tmp_path_factory.mktemp("disarm")
-        return Lab.up(folder, nodes=3, block=free_block(FIRST_BLOCK), pve=release, tied=True)
-
-    return shared(f"system-disarm-{release}", start)
 
 
 @pytest.fixture

@@ -7,24 +7,16 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from lab.launch import free_block
-from tests.support.labs import shared
-from tests.system.conftest import FIRST_BLOCK, Operator
+from tests.system.conftest import Operator
+from tests.system.test_ha import lab_cluster
+
+__all__ = ["lab_cluster"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
-@pytest.fixture
-def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """Three nodes with Proxmox VE 8; 103 is under HA."""
-
-    def start() -> Lab:
-        return Lab.up(tmp_path_factory.mktemp("ha8"), nodes=3, block=free_block(FIRST_BLOCK), pve="8", tied=True)
-
-    return shared("system-ha-8", start)
-
-
 @pytest.mark.story("ha.add-group", "ha.set-group", "ha.remove-group")
+@pytest.mark.parametrize("lab_cluster", ["8"], indirect=True)
 def test_a_group_is_made_joined_and_removed(operator: Operator, lab: Lab, tmp_path: Path) -> None:
     def fab(*argv: str) -> None:
         ran = operator.fab(*argv, "--yes", PVEFLEET_STATE=str(tmp_path / "state"))

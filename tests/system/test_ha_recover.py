@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from lab.client import Lab
+from tests.support.waiting import last_of
 from tests.system.conftest import Operator, Ran
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
@@ -34,12 +34,12 @@ def fab(operator: Operator, tmp_path: Path) -> Fab:
 
 def wait_for(operator: Operator, state: str) -> None:
     """Wait until the HA manager has 105 in a state."""
-    end = time.monotonic() + SETTLE_SECONDS
-    while True:
-        ran = operator.fab("ha.status", "--json")
-        if {"ct:105": state}.items() <= {row["sid"]: row["state"] for row in ran.document["services"]}.items():
-            return
-        assert time.monotonic() < end, ran.out
+
+    def now() -> str | None:
+        services = operator.fab("ha.status", "--json").document["services"]
+        return next((row["state"] for row in services if row["sid"] == "ct:105"), None)
+
+    assert last_of(now, lambda one: one == state, SETTLE_SECONDS) == state
 
 
 @pytest.mark.story("ha.recover")

@@ -9,23 +9,14 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from lab.launch import free_block
-from tests.support.labs import shared
-from tests.system.conftest import FIRST_BLOCK, Operator, Ran
+from tests.system.conftest import Operator, Ran
+from tests.system.test_ha import lab_cluster
+
+__all__ = ["lab_cluster"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 SETTLE_SECONDS = 60.0
-
-
-@pytest.fixture
-def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """The cluster of test_ha.py: 100, 102 and 103 are under HA, 105 runs on pve03 without it."""
-
-    def start() -> Lab:
-        return Lab.up(tmp_path_factory.mktemp("ha"), nodes=3, block=free_block(FIRST_BLOCK), tied=True)
-
-    return shared("system-ha", start)
 
 
 class Shop:

@@ -33,19 +33,24 @@ def running(lab: Lab, nodes: Sequence[str] = ()) -> dict[int, str]:
 
 def changed(operator: Operator, folder: Path, *argv: str) -> None:
     code, lines, err = Changing(operator.hosts, folder, *argv, "--yes").end()
-    assert code == 0, (lines[-1:], err)
+    assert code == 0, f"{lines[-1:]}\n{err}"
 
 
 @pytest.mark.story("node.drain", "node.undrain")
-def test_everybody_leaves_the_node_and_comes_back(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
+def test_everybody_leaves_as_foretold_and_comes_back(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
     before = running(lab)
     assert list(before.values()).count(NODE) > 1
+    foretold = operator.fab("ha.what-if", "--drain", NODE, "--json").document["guests"]
 
     changed(operator, tmp_path / "one", "node.drain", NODE)
 
     drained = running(lab)
     assert drained.keys() == before.keys()
     assert NODE not in drained.values()
+    assert {row["vmid"]: row["target"] for row in foretold if row["under_ha"]} == {
+        vmid: drained[vmid] for vmid in (100, 102, 103)
+    }
+    assert b"subvol-102-disk-0" in lab.exec(drained[102], ["zfs", "list"])[1]
     assert ha.until(lambda ran: ran.exit in (0, 4)).node(NODE)["maintenance"] == "drained"
 
     # From another machine: the nodes know what was where.
@@ -89,12 +94,25 @@ def test_a_node_is_switched_off_and_has_its_guests_back_later(
 
 @pytest.mark.story("ha.migrate", "ha.relocate")
 def test_ha_moves_a_guest_there_and_back(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
-    """A rule keeps 100 apart from 102."""
-    home, other = running(lab)[100], running(lab)[102]
-    away = next(name for name in lab.names if name not in (home, other))
+    """100 has snapshots on disks of its node: with those no machine goes live."""
+    refused = operator.fab("ha.migrate", "100", "pve02", "--plan", "--json")
+    assert refused.document["refusals"] == ["DRN-W-0009:vm:100"]
 
-    changed(operator, tmp_path, "ha.migrate", "100", away)
-    assert running(lab)[100] == away
+    changed(operator, tmp_path, "ha.migrate", "102", "pve02")
+    assert running(lab)[102] == "pve02"
 
-    changed(operator, tmp_path, "ha.relocate", "100", home)
-    assert running(lab)[100] == home
+    changed(operator, tmp_path, "ha.relocate", "102", NODE)
+    assert running(lab)[102] == NODE
+
+
+def test_a_machine_with_snapshots_fails_to_go_live_as_was_said_and_goes_without_them(
+    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+) -> None:
+    argv = ("ha.migrate", "100", "pve02")
+    code, lines, _ = Changing(operator.hosts, tmp_path, *argv, "--accept", "DRN-W-0009=to see", "--yes").end()
+    assert (code, running(lab)[100]) == (20, "pve01"), lines[-1:]
+    assert "HA has left vm:100 on pve01" in lines[-1]["steps"][0]["why"]
+
+    assert lab.exec("pve01", ["sh", "-c", "qm delsnapshot 100 pre-upgrade && qm delsnapshot 100 base"])[0] == 0
+    changed(operator, tmp_path, *argv)
+    assert running(lab)[100] == "pve02"

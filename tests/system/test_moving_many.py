@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
 def test_all_that_run_on_a_node_move_by_one_command_and_back(
     operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
 ) -> None:
-    """HA is told to move its own, 102. A rule keeps 100 apart from that. The lab's HA leaves its disks behind."""
+    """HA is told to move its own. A rule keeps 100 apart from 102."""
     before = running(lab)
     leaving = [str(vmid) for vmid, node in before.items() if node == NODE]
     away = next(name for name in lab.names if name not in (NODE, before[100], before[102]))
@@ -29,9 +29,9 @@ def test_all_that_run_on_a_node_move_by_one_command_and_back(
     changed(operator, tmp_path / "one", "guest.migrate", ",".join(leaving), away)
     assert {running(lab)[int(vmid)] for vmid in leaving} == {away}
 
-    changed(operator, tmp_path / "two", "guest.migrate", "105", NODE)
+    changed(operator, tmp_path / "two", "guest.migrate", ",".join(leaving), NODE)
     ha.until(is_well)
-    assert eventually(lambda: running(lab) == before | {102: away}, SETTLES), (running(lab), before)
+    assert eventually(lambda: running(lab) == before, SETTLES), (running(lab), before)
 
 
 def test_a_node_with_guests_leaves_the_cluster_and_nobody_goes_with_it(tmp_path: Path) -> None:
@@ -39,9 +39,9 @@ def test_a_node_with_guests_leaves_the_cluster_and_nobody_goes_with_it(tmp_path:
     try:
         lab.settle()
         operator, before = Operator(lab.hosts_toml), running(lab)
-        # Its own would leave their disks behind.
-        changed(operator, tmp_path / "none", "ha.remove", "102")
-        # The job's target would be gone.
+        assert NODE in before.values()
+
+        # Its target would be gone.
         changed(operator, tmp_path / "none", "replication.delete", "101-0", "--confirm", "delete the copy of 101-0")
         changed(operator, tmp_path / "one", "cluster.remove", NODE, "--drain", "--confirm", f"remove {NODE}")
 

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from lab.client import Lab
+from tests.support.waiting import last_of
 from tests.system.conftest import SETTLE_SECONDS, Operator, Ran, mend
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
@@ -104,11 +105,9 @@ def rows(document: dict[str, Any]) -> dict[str, dict[str, Any]]:
 
 def until(operator: Operator, holds: Callable[[dict[str, dict[str, Any]]], bool]) -> Ran:
     """Ask until *holds* is true of the rows: a fault takes its time to be noticed. Return the last answer."""
-    end = time.monotonic() + SETTLE_SECONDS
-    while True:
-        ran = operator.fab("replication.status", "--json")
-        if holds(rows(ran.document)) or time.monotonic() > end:
-            return ran
+    return last_of(
+        lambda: operator.fab("replication.status", "--json"), lambda ran: holds(rows(ran.document)), SETTLE_SECONDS
+    )
 
 
 def test_every_job_of_the_cluster_is_shown_with_the_age_that_its_own_node_knows(operator: Operator, jobs: Jobs) -> None:

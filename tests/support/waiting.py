@@ -1,0 +1,20 @@
+"""Waiting for a lab without taking the processor that it needs."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import TypeVar
+
+T = TypeVar("T")
+
+
+def last_of(ask: Callable[[], T], fits: Callable[[T], object], seconds: float) -> T:
+    """Ask until the answer fits, for at most so many seconds, and return the last one. Costly questions come rarely."""
+    end = time.monotonic() + seconds
+    while True:
+        began = time.monotonic()
+        answer = ask()
+        if fits(answer) or time.monotonic() > end:
+            return answer
+        time.sleep(min(2.0, max(0.3, 1.5 * (time.monotonic() - began))))
