@@ -82,6 +82,11 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         items[:] = [item for item in items if item not in left_out]
 
 
+def pytest_collection_finish() -> None:
+    """Keep ten thousand collected tests out of every search for garbage."""
+    gc.freeze()
+
+
 def _file(nodeid: str) -> str:
     return nodeid.partition("::")[0]
 
@@ -159,4 +164,3 @@ def own_heap() -> Iterator[None]:
     collect_rarely()
     yield
     gc.set_threshold(*usual)
-    gc.unfreeze()

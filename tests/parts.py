@@ -21,11 +21,13 @@ from pathlib import Path
 from tempfile import TemporaryFile
 
 ROOT = Path(__file__).parents[1]
-LABS = os.environ.get("LABS", "2")
-LAB = ("-m", "lab", "-n", LABS, "--no-loadscope-reorder", "--durations", "10", "--dist")
+LABS = os.environ.get("LABS", "3")
+BEYOND_STORIES = "lab and (chained or not story)"
+"""``make test`` has told the stories; those are told again from which other tests go on."""
+LAB = ("-m", BEYOND_STORIES, "-n", LABS, "--no-loadscope-reorder", "--durations", "10", "--dist")
 BY_FILE, BY_TEST = (*LAB, "loadfile"), (*LAB, "worksteal")
 # They wait for limits of time most of the while, and nobody watches quorum there.
-WAITING = tuple(option if option != LABS else str(2 * int(LABS)) for option in BY_TEST)
+WAITING = tuple(option if option != LABS else str(int(LABS) + 2) for option in BY_TEST)
 # Some of them wait, too: one more than there are cores keeps all of these busy.
 IN_MEMORY = ("-n", str((os.cpu_count() or 1) + 1), "--dist", "worksteal")
 MOMENTS = ("-m", "not lab and not alone", "--every-moment", *IN_MEMORY, "--timeout", "3600")
@@ -62,7 +64,7 @@ class Part:
     @property
     def on_labs(self) -> bool:
         """Whether it needs any."""
-        return "lab" in self.options or "story" in self.options
+        return BEYOND_STORIES in self.options or "story" in self.options
 
     @property
     def timed(self) -> bool:
@@ -76,12 +78,10 @@ def _system(*names: str) -> tuple[str, ...]:
 
 _EDITS, _STEPS = _system("faults_in_edits"), _system("killed_at_every_step")
 _OF_CLUSTERS = tuple(f"tests/{room}" for room in ("joining", "corosync", "certificates", "evidence", "engine"))
-_OF_GUESTS = tuple(f"tests/{room}" for room in ("snapshots", "replication", "failover", "drain", "ha", "views"))
+_OF_GUESTS = tuple(f"tests/{room}" for room in ("snapshots", "replication", "failover", "views"))
 PARTS: tuple[Part, ...] = (
     Part("the lab behaves as Proxmox VE does", ("tests/lab", "tests/fleet")),
-    Part(
-        "reports, guests, replication and snapshots, also with nodes dead, cut off, frozen or hung", ("tests/system",)
-    ),
+    Part("reports, guests and replication, also with nodes dead, cut off, frozen or hung", ("tests/system",)),
     Part(
         "corosync restarted and changed, with faults and under HA; votes set by hand",
         _system("corosync_changes", "expected", "faults_in_restarts", "restart_under_ha", "runs"),
@@ -99,20 +99,32 @@ PARTS: tuple[Part, ...] = (
     ),
     Part("changes on five nodes, undisturbed and killed", _system("five_nodes"), BY_TEST),
     Part(
+        "snapshots, on every storage and by hundreds; the package, the single file and the agent",
+        _system("snapshots", "snapshots_by_storage", "snapshots_cut_off", "many_snapshots", "nightly_snapshots")
+        + _system("rollback", "package", "bundle", "agent"),
+    ),
+    Part(
+        "drains, reboots and updates, with faults and with Ceph",
+        _system("drain_faults", "maintenance", "maintenance_ceph", "moving_many", "site_power", "update"),
+        BY_TEST,
+    ),
+    Part("HA's commands on Proxmox VE 8, 9.0 and mixed", _system("ha_releases", "ha_disarm_old"), BY_TEST),
+    Part(
         "joins killed at every moment, in memory",
         ("tests/joining/test_join.py", "tests/joining/test_join_with_a_qdevice.py"),
         MOMENTS,
     ),
     Part(
         "other changes of a cluster killed at every moment, in memory",
-        ("tests/joining", "tests/corosync", "tests/certificates", "tests/evidence", "tests/engine"),
+        _OF_CLUSTERS,
         MOMENTS,
     ),
     Part(
         "changes of guests killed at every moment, in memory",
-        ("tests/snapshots", "tests/replication", "tests/failover", "tests/drain", "tests/ha", "tests/views"),
+        _OF_GUESTS,
         MOMENTS,
     ),
+    Part("drains, reboots and changes of HA killed at every moment, in memory", ("tests/drain", "tests/ha"), MOMENTS),
     Part(
         "a million mutations of what the parsers read",
         ("tests/parsers",),

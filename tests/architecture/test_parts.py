@@ -1,14 +1,15 @@
-"""Every test on a lab is in one part of all tests, and in no other."""
+"""Every test on a lab that is no story is in one part of all tests, and in no other."""
 
 from __future__ import annotations
 
 import subprocess
 import sys
 from collections import Counter
+from itertools import chain
 
 import pytest
 
-from tests.parts import PARTS, ROOT, USUAL, Part, main
+from tests.parts import BEYOND_STORIES, PARTS, ROOT, USUAL, Part, main
 
 
 def collected(*argv: str) -> list[str]:
@@ -24,17 +25,18 @@ def of(part: Part) -> list[str]:
 
 
 def test_every_test_on_a_lab_is_in_one_part() -> None:
-    parts = [part for part in PARTS if "lab" in part.options]
+    parts = [part for part in PARTS if part.on_labs]
     found = Counter(test for part in parts for test in of(part))
 
     assert len(found) > 700
     assert [test for test, times in found.items() if times > 1] == []
-    assert set(collected("-m", "lab", "tests/lab", "tests/fleet", "tests/system")) == set(found)
+    assert set(collected("-m", BEYOND_STORIES, "tests/lab", "tests/fleet", "tests/system")) == set(found)
 
 
-@pytest.mark.parametrize("part", [part for part in USUAL if part.on_labs or part.timed], ids=lambda part: part.argv[1])
-def test_every_marked_test_is_run_usually(part: Part) -> None:
-    assert collected("-m", part.argv[1], "tests") == collected("-m", part.argv[1], *part.files)
+def test_every_marked_test_is_run_usually() -> None:
+    usual = [collected("-m", part.argv[1], *part.files) for part in USUAL if part.on_labs or part.timed]
+
+    assert sorted(collected("-m", "story or alone", "tests")) == sorted(chain(*usual))
 
 
 def test_no_other_folder_has_tests_on_a_lab() -> None:

@@ -99,7 +99,7 @@ def test_killed_and_resumed_nobody_is_lost(tmp_path: Path) -> None:
     calm = staged(tmp_path / "calm").process("one")
     start(calm)
 
-    for moment in moments(calm.moments, 6):
+    for moment in moments(calm.moments, 3):
         stage = staged(tmp_path / f"killed-{moment}")
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=moment))

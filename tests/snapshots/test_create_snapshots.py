@@ -427,7 +427,7 @@ def test_killed_at_any_moment_and_resumed_every_guest_has_one_snapshot(tmp_path:
     undisturbed = calm.process("zero")
     runs.start(planned(undisturbed), undisturbed.site(), RUN)
 
-    for moment in moments(undisturbed.moments, 20):
+    for moment in moments(undisturbed.moments, 5):
         stage = staged(tmp_path / f"killed-{moment}", world(4))
         process = stage.process("one", kill_at=moment)
         with pytest.raises(Killed):

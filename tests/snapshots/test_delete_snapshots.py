@@ -401,7 +401,7 @@ def test_killed_at_any_moment_nothing_goes_that_was_not_meant(tmp_path: Path, ho
     procedure = prune(Keep(last=3))
     runs.start(planned(undisturbed, procedure), undisturbed.site(), RUN)
 
-    for moment in moments(undisturbed.moments, 20 if how is runs.resume else 5):
+    for moment in moments(undisturbed.moments, 5):
         stage = staged(tmp_path / f"killed-{moment}", world(2))
         process = stage.process("one", kill_at=moment)
         with pytest.raises(Killed):

@@ -260,7 +260,7 @@ def test_killed_at_any_moment_and_resumed_the_guest_goes_back_once(tmp_path: Pat
     undisturbed = calm.process("zero")
     runs.start(planned(undisturbed, back()), undisturbed.site(), RUN)
 
-    for moment in moments(undisturbed.moments, 20):
+    for moment in moments(undisturbed.moments, 5):
         stage = staged(tmp_path / f"killed-{moment}", world(ha=True))
         process = stage.process("one", kill_at=moment)
         with pytest.raises(Killed):

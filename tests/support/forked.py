@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import json
 import os
 import subprocess
@@ -93,5 +94,7 @@ if __name__ == "__main__":
 
     for place in {*PROCEDURES.values(), *VIEWS.values()}:
         import_module(place.partition(":")[0])
+    # No copy goes through all that was loaded, to look for garbage.
+    gc.freeze()
     _serve()
     main()

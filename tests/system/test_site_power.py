@@ -41,7 +41,6 @@ def test_a_site_goes_off_and_comes_back(operator: Operator, lab: Lab, ha: Ha, tm
     assert eventually(lambda: running(lab) == before, SETTLES), (running(lab), before)
 
 
-@pytest.mark.story
 def test_a_start_waits_for_the_nodes(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
     """Begun while all is dark, killed as soon as guests are started, and gone on with by another machine."""
     before = running(lab)

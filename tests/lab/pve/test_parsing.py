@@ -24,7 +24,7 @@ from lab.pve import (
 )
 from lab.pve.journal import Record
 from lab.pve.pmxcfs import corosync_conf
-from lab.spec import RELEASES
+from lab.spec import MIXED, RELEASES
 from tests.lab.pve.holding import Capture
 
 NOW = 1_795_232_539.5
@@ -286,7 +286,7 @@ class TestCommands:
     def test_versions(self, case: str, verbose: bool) -> None:
         assert pveversion.text("9.2", "6.18.44-fc-v657", verbose=verbose) == Capture.read(case).out
 
-    @pytest.mark.parametrize("release", RELEASES)
+    @pytest.mark.parametrize("release", sorted(RELEASES.keys() - {MIXED}))
     def test_every_release_of_the_lab_has_its_version(self, release: str) -> None:
         assert pveversion.text(release, "6.8", verbose=False).startswith(f"pve-manager/{release}.")
 
