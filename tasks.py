@@ -1,23 +1,18 @@
 """``inv`` on a node: the same tasks with that node's own view. On a workstation: the lab and the developers' chores."""
 
+import sys
+from pathlib import Path
+
 from invoke import Collection, task
 from invoke.exceptions import Exit
 
 import fabfile
+from lab.cli import demo_task
 from lab.cli import ns as lab
 from pvefleet.app.command_line import prepare_stock
 
-
-@task(auto_shortflags=False)
-def demo(_):
-    """Tell a story on a lab cluster: a node dies, its guest runs on elsewhere, and both come home."""
-    from lab.demo import demo as show
-    from lab.errors import LabError
-
-    try:
-        show()
-    except LabError as error:
-        raise Exit(f"demo: {error}", code=3) from error
+_TREE = Path(__file__).resolve().parent
+demo = demo_task([str(Path(sys.executable).with_name("fab"))], lambda: _TREE / ".lab")
 
 
 @task(auto_shortflags=False)

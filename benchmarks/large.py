@@ -84,6 +84,15 @@ _REPORTS = (
         1000,
     ),
     _Report(
+        "ha.what-if",
+        (tool("fab"), "ha.what-if", "--lost", "pve02", "--json", "--replay"),
+        f"5,000 guests on {_NODES} nodes",
+        lambda folder: worlds.guests_under_ha(folder, nodes=_NODES, guests=5000),
+        2.0,
+        b'"sid"',
+        5000,
+    ),
+    _Report(
         "reading",
         (sys.executable, "-m", "benchmarks.read_recording"),
         f"10,000 snapshots of 5,000 guests on {_NODES} nodes",

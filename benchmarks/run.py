@@ -15,6 +15,7 @@ from importlib.metadata import version
 from pathlib import Path
 
 from benchmarks import (
+    agent,
     connection,
     drain,
     engine,
@@ -48,6 +49,7 @@ IN_LAB: Mapping[str, Callable[[Lab, Path, Plan], Findings]] = {
     "status": status.measure,
     "restart": restart.measure,
     "snapshots": snapshots.measure,
+    "agent": agent.measure,
     "drain": drain.measure,
     "failover": failover.measure,
 }
@@ -61,6 +63,7 @@ _ON: Mapping[str, tuple[int, ...]] = {
     "status": (3, 16, 32),
     "restart": (3, 5, 16),
     "snapshots": (4,),
+    "agent": (3, 16),
     "drain": (3,),
     "failover": (3,),
 }
@@ -165,7 +168,8 @@ def _head(command: str) -> str:
     ssh = subprocess.run(["ssh", "-V"], capture_output=True, text=True, timeout=_SECONDS, check=False).stderr.strip()
     return (
         "# Measurements\n\n"
-        f"`{command}` on {datetime.now(UTC):%Y-%m-%d}, on one machine with {_cores()} cores.\n\n"
+        f"`{command}` on {datetime.now(UTC):%Y-%m-%d}, on one machine with {_cores()} cores ({_processor()}).\n"
+        "[docs/benchmarks.md](../docs/benchmarks.md) has the method.\n\n"
         "The nodes of the lab (sshd, corosync, emulated commands) share it with what is measured: what counts are the\n"
         "ratios. Each figure is a median; what is compared was run in turns. `facts.sh` is what `fab cluster.status`\n"
         "sends.\n\n"
@@ -175,6 +179,11 @@ def _head(command: str) -> str:
 
 def _cores() -> int:
     return len(os.sched_getaffinity(0))
+
+
+def _processor() -> str:
+    named = (line for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith("model name"))
+    return next(named, "").partition(": ")[2] or platform.machine()
 
 
 def _rivals() -> str:

@@ -13,6 +13,7 @@ from pvefleet.facts.section import Section
 from pvefleet.status import log_recording
 from pvefleet.status.logs import LogAnswer, LogLook
 from pvefleet.status.logs_command import query
+from tests.support.drain_stage import DrainWorld, with_storages
 from tests.support.guest_world import GuestWorld
 from tests.support.ha_world import HaWorld
 from tests.support.replication_world import ReplicationWorld
@@ -83,6 +84,18 @@ def ha_services(folder: Path, *, nodes: int, services: int) -> None:
         world.node_affinity(f"near{number}", f"vm:{_FIRST + number}", near)
         world.resource_affinity(f"apart{number}", "negative", f"vm:{_FIRST + number},vm:{_FIRST + number + 1}")
     recording.save(world.look(Section.HA, Section.HA_HISTORY), folder)
+
+
+def guests_under_ha(folder: Path, *, nodes: int, guests: int) -> None:
+    """Record a cluster with so many guests that run under HA, on shared storage."""
+    world = with_storages(DrainWorld(nodes))
+    names = list(world.nodes)
+    for number in range(guests):
+        vmid, home = _FIRST + number, names[number % nodes]
+        world.vm(vmid, home, options(vmid).replace("local-zfs:", "nas:"), status="running")
+        world.add(f"vm:{vmid}", home)
+    sections = (Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG, Section.ROOM)
+    recording.save(world.look(*sections), folder)
 
 
 def snapshots(folder: Path, *, nodes: int, guests: int, each: int) -> None:

@@ -18,6 +18,7 @@ from babel.messages.pofile import read_po
 from pydantic import TypeAdapter
 
 from docs.commands import commands
+from pvefleet.agent.report import AgentReport
 from pvefleet.app.completion_scripts import CompletionReport
 from pvefleet.certificates.report import AcmeReport, CertificatesReport
 from pvefleet.cluster.ha_status import HaGroupsReport, HaReport, HaRulesReport
@@ -45,6 +46,7 @@ from pvefleet.snapshots.report import OrphansReport, SnapshotConfigReport, Snaps
 from pvefleet.status.backup_report import BackupReport
 from pvefleet.status.check_report import CheckReport
 from pvefleet.status.checks import status_report
+from pvefleet.status.clusters_report import ClustersReport
 from pvefleet.status.compare import CompareReport
 from pvefleet.status.discovery_report import DiscoveryReport
 from pvefleet.status.execution_report import ExecReport
@@ -63,6 +65,8 @@ _PICTURE = re.compile(r"(<!-- picture: (\S+) at (\d+) columns -->).*?(<!-- end o
 
 REPORTS: dict[str, type[Any]] = {
     "cluster.status": StatusReport,
+    "cluster.list": ClustersReport,
+    "node.install": AgentReport,
     "cluster.nodes": NodesReport,
     "cluster.links": LinksReport,
     "cluster.corosync": CorosyncReport,

@@ -4,7 +4,8 @@ import sys
 from pathlib import Path
 
 # fab puts fabfile/ itself on sys.path, not the folder that holds it: parsers and pvefleet live there.
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
+if Path(__file__).exists():
+    sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from pvefleet.views.ending import end_without_cleanup
 
@@ -63,6 +64,21 @@ def completion(_, shell):
     return completion_for(shell)
 
 
-ns = Collection(cluster, guest, ha, node, replication, run, snapshot, explain, completion)
+@fleet(targets=Targets.NONE, local=True, json_alone=True, names=("parser",), help={"parser": "Its name; ? lists all."})
+def parse(_, parser):
+    """Turn a native output or file into JSON.
+
+    For scripts. It reads standard input, and asks no node.
+    Exit codes: 0, 2 there is no such parser, 13 the text was not understood.
+
+      fab parse guest_conf </etc/pve/qemu-server/100.conf
+      corosync-quorumtool -s | fab parse corosync_quorumtool
+    """
+    from pvefleet.status.parse_command import parsed
+
+    return parsed(parser)
+
+
+ns = Collection(cluster, guest, ha, node, replication, run, snapshot, explain, completion, parse)
 ns.add_task(emergency, default=True)
 prepare_stock("fabric.main", ns)

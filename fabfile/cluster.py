@@ -51,6 +51,17 @@ def status(c):
     return cluster_status(c.fleet)
 
 
+@fleet(name="list", targets=Targets.CLUSTERS, lists=True, wakes=True)
+def list_(c):
+    """Show every cluster with its worst finding.
+
+    Exit codes: as cluster.status, the worst of all that hosts.toml lists.
+    """
+    from pvefleet.status.command import list_clusters
+
+    return list_clusters(c.fleet)
+
+
 @fleet(lists=True, reads=True, local=True)
 def nodes(c):
     """Show every node in detail.

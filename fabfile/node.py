@@ -29,6 +29,53 @@ def prepare(c, key="", plan=False, yes=False):
     return prepare_nodes(c.fleet, key_file=key, plan=plan, yes=yes)
 
 
+_ASKING = {"plan": "Only show what would be done.", "yes": "Do not ask."}
+
+
+@fleet(names=("node",), wakes=True, help={**_ASKING, "file": "A pvefleet.pyz; default: the pvefleet that runs."})
+def install(c, file="", plan=False, yes=False):
+    """Put pvefleet and its black box on nodes.
+
+    On all, unless some are named. Each gets /usr/local/sbin/pvefleet, which works
+    on the whole cluster from its console, also while pmxcfs hangs; and a timer
+    that keeps what the cluster was like last (docs/install.md).
+    Exit codes: 0 done, 3 refused or declined, 20 some lack it: run it again.
+
+      fab node.install --plan
+      fab node.install pve01 pve02
+    """
+    from pvefleet.agent.command import install as on_nodes
+
+    return on_nodes(c.fleet, file=file, plan=plan, yes=yes)
+
+
+@fleet(names=("node",), wakes=True, help=dict(_ASKING))
+def uninstall(c, plan=False, yes=False):
+    """Take away all that node.install has put there.
+
+    The black box as well. Journals of runs, backups and the key of node.prepare
+    stay.
+    Exit codes: 0 done, 3 refused or declined, 20 some still have it.
+
+      fab node.uninstall pve01
+    """
+    from pvefleet.agent.command import uninstall as from_nodes
+
+    return from_nodes(c.fleet, plan=plan, yes=yes)
+
+
+@fleet(wakes=True)
+def record(c):
+    """Write the nodes' black boxes now.
+
+    What the timer of node.install does every five minutes.
+    Exit codes: 0 done, 3 no node has the agent, 11 none read, 20 some failed.
+    """
+    from pvefleet.agent.record_command import record as write
+
+    return write(c.fleet)
+
+
 @fleet(
     targets=Targets.ONE,
     help={

@@ -8,7 +8,7 @@ import math
 import sys
 import textwrap
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -338,6 +338,19 @@ def latency(_c: Context, node: str, milliseconds: str = "", state: str = DEFAULT
     Lab.attach(Path(state)).latency(node, _decimal(milliseconds, "--milliseconds") if milliseconds else None)
     shown = f"{milliseconds} ms: made up, its `ping` alone says so" if milliseconds else "what is"
     print(f"ping on {node} shows {shown}")
+
+
+def demo_task(command: Sequence[str], folder: Callable[[], Path]) -> Any:
+    """Return the task ``demo``, which starts the tool by *command*, and has its lab in that folder."""
+
+    @_lab_task
+    def demo(_c: Context) -> None:
+        """Tell a story on a lab cluster: a node dies, its guest runs on elsewhere, and both come home."""
+        from lab.demo import demo as show
+
+        show(command, folder() / "demo")
+
+    return demo
 
 
 _TASKS = (

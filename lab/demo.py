@@ -6,15 +6,14 @@ import json
 import os
 import shlex
 import subprocess
-import sys
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from lab.client import Lab
 from lab.errors import LabError
 
-_TREE = Path(__file__).resolve().parent.parent
 _BLOCK = 97
 """Not the default: a lab that is already running is not disturbed."""
 _SETTLE_SECONDS = 60.0
@@ -29,25 +28,29 @@ _COPY = "for try in 1 2 3 4 5 6; do pvesr run --id {job} && exit; sleep 2; done;
 """The node's scheduler may be at it already."""
 
 
-def demo() -> None:
+def demo(command: Sequence[str], folder: Path) -> None:
     """Start a lab, lose a node, run its guest on from its copy, bring both back, and end the lab.
+
+    Args:
+        command: how the tool is started.
+        folder: for the lab.
 
     Raises:
         LabError: the lab did not come up, or something did not become what the story says.
     """
     began = time.monotonic()
     _say("A three-node cluster on this machine: real corosync and sshd, emulated Proxmox VE commands.")
-    lab = Lab.up(_TREE / ".lab" / "demo", nodes=3, block=_BLOCK, ha=False, tied=True, report=_say)
+    lab = Lab.up(folder, nodes=3, block=_BLOCK, ha=False, tied=True, report=_say)
     try:
-        _tell(lab)
+        _tell(lab, _Tool(command, lab))
     finally:
         lab.down()
     _say(f"The lab is gone. {time.monotonic() - began:.0f} s in all.")
 
 
-def _tell(lab: Lab) -> None:
-    _wait_for(lab, _WELL)
-    _show(lab, "fab", "cluster.status")
+def _tell(lab: Lab, tool: _Tool) -> None:
+    tool.wait_for(_WELL)
+    tool.show("cluster.status")
     _say("Six guests, each with a copy on another node. 101 is a shop on pve02, which takes an order every second.")
     for guest, (home, copy) in _COPIES.items():
         _on(lab, home, f"pvesr create-local-job {guest}-0 {copy}")
@@ -59,19 +62,19 @@ def _tell(lab: Lab) -> None:
     time.sleep(8)
     _say("pve02 loses its power.")
     lab.kill("pve02")
-    _wait_for(lab, _CRITICAL)
-    _show(lab, "fab", "cluster.status")
+    tool.wait_for(_CRITICAL)
+    tool.show("cluster.status")
     _say("What would become of its guests, and what would they lose?")
-    _show(lab, "fab", "guest.failover", "--lost", "pve02", "--plan")
-    plan = _document(lab, "guest.failover", "--lost", "pve02", "--plan")
+    tool.show("guest.failover", "--lost", "pve02", "--plan")
+    plan = tool.document("guest.failover", "--lost", "pve02", "--plan")
     text, shop = plan["confirmation"], next(one for one in plan["guests"] if one["guest"] == 101)
     least, most = shop["lost"], shop["lost_at_most"] or shop["lost"]
     _say(f"Its management controller proves that it is off. Agreed, by typing {text!r}:")
-    _show(lab, "fab", "guest.failover", "--lost", "pve02", "--confirm", text)
+    tool.show("guest.failover", "--lost", "pve02", "--confirm", text)
     copied = _on(lab, "pve03", f"cat {_DISK}")
     _say(f"The shop runs on pve03, and the last that it remembers is {copied}. pve02 is switched on again.")
     lab.start("pve02")
-    _wait_for(lab, _WARNING)
+    tool.wait_for(_WARNING)
     last = _on(lab, "pve02", f"cat {_DISK}")
     lost = _number(last) - _number(copied)
     _say(
@@ -79,13 +82,13 @@ def _tell(lab: Lab) -> None:
         f"at least, and {most} s at most."
     )
     _insist(least - _ROUNDED <= lost <= most, f"{lost} s of orders are lost, and the plan had said {least} to {most} s")
-    _show(lab, "fab", "guest.salvage", "--node", "pve02", "--yes")
-    _show(lab, "fab", "guest.failback", "--to", "pve02", "--yes")
+    tool.show("guest.salvage", "--node", "pve02", "--yes")
+    tool.show("guest.failback", "--to", "pve02", "--yes")
     home, kept = _on(lab, "pve02", f"cat {_DISK}"), _on(lab, "pve02", "cat /dev/zvol/rpool/data/salvage-*")
     _say(f"The shop is home, with {home} on its disk, and beside it, kept: {kept}")
     _insist(home == copied, f"the shop came home with {home!r}, and had {copied!r} on pve03")
     _insist(last in kept, f"the last writes were {last!r}, and what was kept is {kept!r}")
-    _wait_for(lab, _WELL)
+    tool.wait_for(_WELL)
 
 
 def _say(text: str) -> None:
@@ -110,35 +113,28 @@ def _on(lab: Lab, node: str, script: str) -> str:
     return out.decode().strip()
 
 
-def _command(lab: Lab, *argv: str) -> tuple[list[str], dict[str, str]]:
-    tool = Path(sys.executable).with_name(argv[0])
-    state = str(lab.hosts_toml.parent / "operator")
-    return [str(tool), *argv[1:]], os.environ | {"PVEFLEET_HOSTS": str(lab.hosts_toml), "PVEFLEET_STATE": state}
+class _Tool:
+    """The tool, with the lab's inventory, and a folder of its own for what it keeps."""
 
+    def __init__(self, command: Sequence[str], lab: Lab) -> None:
+        self._command = command
+        state = str(lab.hosts_toml.parent / "operator")
+        self._environment = os.environ | {"PVEFLEET_HOSTS": str(lab.hosts_toml), "PVEFLEET_STATE": state}
 
-def _run(lab: Lab, *argv: str, quiet: bool) -> int:
-    command, environment = _command(lab, *argv)
-    out = subprocess.DEVNULL if quiet else None
-    done = subprocess.run(command, cwd=_TREE, env=environment, stdout=out, stderr=out, check=False)
-    return done.returncode
+    def _run(self, *argv: str, quiet: bool) -> subprocess.CompletedProcess[bytes]:
+        return subprocess.run([*self._command, *argv], env=self._environment, capture_output=quiet, check=False)
 
+    def document(self, *argv: str) -> dict[str, Any]:
+        return dict(json.loads(self._run(*argv, "--json", quiet=True).stdout))
 
-def _document(lab: Lab, *argv: str) -> dict[str, Any]:
-    command, environment = _command(lab, "fab", *argv, "--json")
-    done = subprocess.run(command, cwd=_TREE, env=environment, capture_output=True, text=True, check=False)
-    return dict(json.loads(done.stdout))
+    def show(self, *argv: str) -> None:
+        print(f"\n$ fab {shlex.join(argv)}", flush=True)
+        print(f"(exit code {self._run(*argv, quiet=False).returncode})", flush=True)
 
-
-def _show(lab: Lab, *argv: str) -> None:
-    print(f"\n$ {shlex.join(argv)}", flush=True)
-    code = _run(lab, *argv, quiet=False)
-    print(f"(exit code {code})", flush=True)
-
-
-def _wait_for(lab: Lab, code: int) -> None:
-    """Ask for the status until it ends with *code*: a death has to be noticed, a node has to boot."""
-    end = time.monotonic() + _SETTLE_SECONDS
-    while (seen := _run(lab, "fab", "cluster.status", quiet=True)) != code:
-        if time.monotonic() > end:
-            _show(lab, "fab", "cluster.status")
-            raise LabError(f"after {_SETTLE_SECONDS:g} s the status still ends with {seen}, not {code}")
+    def wait_for(self, code: int) -> None:
+        """Ask for the status until it ends with *code*: a death has to be noticed, a node has to boot."""
+        end = time.monotonic() + _SETTLE_SECONDS
+        while (seen := self._run("cluster.status", quiet=True).returncode) != code:
+            if time.monotonic() > end:
+                self.show("cluster.status")
+                raise LabError(f"after {_SETTLE_SECONDS:g} s the status still ends with {seen}, not {code}")

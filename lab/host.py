@@ -6,6 +6,7 @@ import os
 import pwd
 import shutil
 import subprocess
+from importlib.util import find_spec
 from pathlib import Path
 
 from lab.errors import LabError
@@ -48,6 +49,8 @@ def check() -> None:
     Raises:
         LabError: something is missing or denied; the message says what to do.
     """
+    if find_spec("mfusepy") is None:
+        raise LabError("mfusepy is missing: in a checkout, pipx install --force '.[lab]'")
     unshare = tool("unshare", "util-linux")
     tool("nsenter", "util-linux")
     if not is_root():

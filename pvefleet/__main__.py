@@ -54,6 +54,12 @@ def _tasks() -> Collection:
         from lab.cli import ns
 
         tasks.add_collection(ns)
+    if "demo" in [word for word in sys.argv[1:] if not word.startswith("-")][:1]:
+        from lab.cli import demo_task
+        from pvefleet.fleet.environment import current
+
+        started = sys.orig_argv[: len(sys.orig_argv) - len(sys.argv) + 1]
+        tasks.add_task(demo_task(started, current().state_folder))
     return tasks
 
 

@@ -22,6 +22,7 @@ lab_needs=(
   newuidmap:uidmap
   unshare:util-linux
   nsenter:util-linux
+  ssh:openssh-client
   /usr/share/keyrings/debian-archive-keyring.gpg:debian-archive-keyring
 )
 

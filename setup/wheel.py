@@ -11,7 +11,7 @@ from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
-_COMMANDS = re.compile(rb"\bfab(?=\s+(?:-|\{|\"|[a-z]+\.[a-z]|(?:TASK|explain|completion)\b))|\binv(?= lab\.)")
+_COMMANDS = re.compile(rb"\bfab(?=\s+(?:-|\{|\"|[a-z]+\.[a-z]|(?:TASK|explain|completion|parse)\b))|\binv(?= lab\.)")
 """A command wherever it stands in a text, also where that goes on in the next line of the source."""
 
 

@@ -90,12 +90,19 @@ def _values(typed: TypedTask, argument: Argument, text: str, environment: Enviro
 
 
 def _names(typed: TypedTask, name: str, environment: Environment) -> list[str]:
+    from pvefleet.fleet.environment import with_node_state
     from pvefleet.fleet.inventory import load, select
-    from pvefleet.fleet.places import hosts_toml
+    from pvefleet.fleet.places import hosts_toml, hosts_toml_in_use
 
     if name not in (*_NODES, "guest", "guests", "name", "run") or (typed.name, name) == _FOLDER:
         return []
-    inventory = load(hosts_toml(environment))
+    if environment.executable("pvecm") and not hosts_toml_in_use(environment):
+        from pvefleet.app.node_inventory import by_corosync
+
+        environment = with_node_state(environment)
+        inventory = by_corosync(environment)
+    else:
+        inventory = load(hosts_toml(environment))
     nodes = [node.name for node in inventory.nodes]
     if name == "off":
         return [f"{node}=" for node in nodes]

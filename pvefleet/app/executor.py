@@ -9,7 +9,7 @@ import shlex
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +18,7 @@ from invoke.executor import Executor
 from invoke.tasks import Call, Task
 
 from pvefleet.app.context import FleetContext
-from pvefleet.app.on_node import replayed, this_node, without_nodes
+from pvefleet.app.on_node import from_files, of_a_node, this_node, without_nodes
 from pvefleet.app.program import LOCAL
 from pvefleet.app.scope import Targets, choose, with_unlisted
 from pvefleet.app.task import NODE_ARGUMENT, FleetTask, check_typed, report_error, task_path, usage
@@ -93,7 +93,7 @@ class FleetExecutor(Executor):
                 continue
             ours = call.clone(into=FleetCall)
             call.task.check(call.kwargs)
-            replay = call.kwargs.get("replay")
+            replay = next((name for name in ("replay", "offline") if call.kwargs.get(name)), "")
             if call.task.targets is Targets.NONE:
                 if hosts:
                     raise UsageError(f"{task_path(call.task)} needs no node: leave -H out")
@@ -106,8 +106,8 @@ class FleetExecutor(Executor):
                     raise UsageError("a command for nodes stands behind --", hint=hint)
                 if replay and (hosts or words):
                     out = f"leave {'-H' if hosts else words} out"
-                    raise UsageError("--replay shows what was recorded, of the nodes named then", hint=out)
-                ours.fleet = replayed(current(), Path(replay)) if replay else self._fleet(call.task, hosts, words)
+                    raise UsageError(f"--{replay} shows what was recorded, of the nodes named then", hint=out)
+                ours.fleet = from_files(current(), call.kwargs) or self._fleet(call.task, hosts, words)
             expanded.append(ours)
         return expanded
 
@@ -116,12 +116,34 @@ class FleetExecutor(Executor):
         return calls
 
     def _fleet(self, task: FleetTask, hosts: str | None, words: str) -> Fleet:
-        environment = current()
-        if self.config.get(LOCAL, False):
-            return this_node(environment, task, words or hosts or "")
-        from pvefleet.fleet.inventory import load, select
+        environment, stands_on = current(), ""
+        if not self.config.get(LOCAL, False):
+            from pvefleet.fleet.inventory import load
 
-        inventory = load(hosts_toml(environment))
+            inventory = load(hosts_toml(environment))
+        elif self.core[0].args.alone.value:
+            return this_node(environment, task, words or hosts or "")
+        else:
+            from pvefleet.app.node_inventory import node_inventory
+
+            environment = of_a_node(environment, task)
+            inventory, stands_on = node_inventory(environment)
+        passphrase = cache(_asker(self.config, environment))
+        every = replace(without_nodes(environment), inventory=inventory, stands_on=stands_on, passphrase=passphrase)
+        if task.targets is not Targets.CLUSTERS:
+            return self._of_cluster(every, task, hosts, words)
+        if hosts:
+            raise UsageError(f"{task_path(task)} is about every cluster: leave -H out")
+        return replace(
+            every, clusters=tuple(self._of_cluster(every, task, f"@{one.name}", "") for one in inventory.clusters)
+        )
+
+    def _of_cluster(self, every: Fleet, task: FleetTask, hosts: str | None, words: str) -> Fleet:
+        """Return the fleet of the one cluster that is meant; *every* has the inventory, and no node yet."""
+        from pvefleet.fleet.inventory import select
+
+        assert every.inventory is not None
+        inventory, passphrase = every.inventory, every.passphrase
         gone: tuple[str, ...] = ()
         named = words or hosts
         if task.gone:
@@ -140,10 +162,14 @@ class FleetExecutor(Executor):
         mine = replace(cluster, nodes=entries, policy=policy)
         clusters = tuple(mine if one.name == cluster.name else one for one in inventory.clusters)
         inventory = replace(inventory, clusters=clusters)
-        passphrase = _asker(self.config, environment)
         listed = tuple(entry for entry in entries if entry.name not in gone)
 
         def opener(some: Sequence[NodeEntry], *, wakes: bool = False) -> tuple[Node, ...]:
+            if every.stands_on:
+                from pvefleet.fleet.ssh.system_node import SystemSshNode
+
+                limit = policy.connect_seconds
+                return tuple(SystemSshNode(one, inventory, limit, sudo=not task.as_login) for one in some)
             from pvefleet.fleet.ssh.connect import ssh_nodes
 
             nodes = ssh_nodes(some, inventory, passphrase=passphrase, peers=listed, sudo=not task.as_login)
@@ -152,13 +178,17 @@ class FleetExecutor(Executor):
             return nodes
 
         nodes = opener(listed, wakes=task.wakes) if task.connects else ()
+        if every.stands_on:
+            from pvefleet.fleet.local import LocalNode
+
+            nodes = tuple(LocalNode(node.name) if node.name == every.stands_on else node for node in nodes)
         if gone:
             from pvefleet.fleet.skipped_node import unlisted
 
             nodes += tuple(map(unlisted, gone))
 
-        return Fleet(
-            environment=environment,
+        return replace(
+            every,
             cluster=cluster.name,
             targets=targets,
             entries=entries,
@@ -167,7 +197,6 @@ class FleetExecutor(Executor):
             inventory=inventory,
             named=bool(named),
             remainder=self.core.remainder,
-            passphrase=passphrase,
             waits=Waits([node.name for node in nodes] if task.wakes else ()),
             _open=opener,
         )

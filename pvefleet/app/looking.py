@@ -118,10 +118,12 @@ def try_logins(fleet: Fleet, names: Sequence[str]) -> tuple[tuple[str, str], ...
 
     The connections that are open stay so: they may be the last ones.
     """
-    again = [fleet.connect_again(entry) for entry in fleet.entries if entry.name in names]
+    again = [fleet.connect_again(one) for one in fleet.entries if one.name in names and one.name != fleet.stands_on]
+    # Who stands on a node needs no login there.
+    own = ((fleet.stands_on, ""),) if fleet.stands_on in names else ()
     outcomes = fleet.fan_out(
         lambda node: node.run(("true",), timeout=_LOGIN_SECONDS), nodes=again, seconds=_LOGIN_SECONDS
     )
     for node in again:
         node.close()
-    return tuple((one.node, one.error.message if one.error else "") for one in outcomes)
+    return own + tuple((one.node, one.error.message if one.error else "") for one in outcomes)

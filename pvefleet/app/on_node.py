@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
+from datetime import datetime
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from pvefleet.app.context import FleetContext
 from pvefleet.app.program import LOCAL
@@ -13,8 +15,13 @@ from pvefleet.app.task import FleetTask, task_path
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.core.node_name import node_name, same_host
-from pvefleet.fleet.environment import Environment, current
+from pvefleet.core.words import span
+from pvefleet.fleet.environment import Environment, current, with_node_state
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.fleet.places import typed_path
+
+if TYPE_CHECKING:
+    from pvefleet.facts.recording import Asked
 
 ACTS_ALONE = frozenset(
     {
@@ -36,14 +43,11 @@ ACTS_ALONE = frozenset(
 )
 """What one node may begin by itself. Whether it can is for the gates to say: what was not seen never meets one."""
 
-_STATE = "/var/lib/pvefleet/operator"
-"""Where runs are kept that somebody began on the node: beside its own copies, not in them."""
 
-
-def context_on_node(context: Any, task: FleetTask, replay: str | None, node: str = "") -> FleetContext:
+def context_on_node(context: Any, task: FleetTask, files: Mapping[str, Any], node: str = "") -> FleetContext:
     """Return the context of a task that ``inv`` started on a node; refuse one that would run on the wrong machine.
 
-    *node* is what the command line says the task is about.
+    *node* is what the command line says the task is about; for *files* see :func:`from_files`.
     """
     if not context.config.get(LOCAL, False):
         raise UsageError(
@@ -51,11 +55,21 @@ def context_on_node(context: Any, task: FleetTask, replay: str | None, node: str
             hint="start it with fab from the folder that holds fabric.yaml, or fab -r FOLDER",
         )
     environment = current()
-    if replay:
-        return FleetContext(context.config, replayed(environment, Path(replay)))
+    if kept := from_files(environment, files):
+        return FleetContext(context.config, kept)
     if task.targets is Targets.NONE:
         return FleetContext(context.config, without_nodes(environment))
     return FleetContext(context.config, this_node(environment, task, node))
+
+
+def of_a_node(environment: Environment, task: FleetTask) -> Environment:
+    """Return *environment* with the folder in which a node keeps its state; raise UsageError where we stand on none."""
+    if not environment.executable("pvecm"):
+        raise UsageError(
+            "this runs on a Proxmox VE node, for that node's own view; this machine is none (it has no pvecm)",
+            hint=f"from here: fab {task_path(task)}",
+        )
+    return with_node_state(environment)
 
 
 def this_node(environment: Environment, task: FleetTask, named: str = "") -> Fleet:
@@ -64,11 +78,7 @@ def this_node(environment: Environment, task: FleetTask, named: str = "") -> Fle
     Raises:
         UsageError: we stand on no node, or *task* is about another one or needs more than one node can see.
     """
-    if not environment.executable("pvecm"):
-        raise UsageError(
-            "this runs on a Proxmox VE node, for that node's own view; this machine is none (it has no pvecm)",
-            hint=f"from here: fab {task_path(task)}",
-        )
+    environment = of_a_node(environment, task)
     path = task_path(task)
     if not task.local and path not in ACTS_ALONE:
         raise UsageError(f"{path} needs SSH to the nodes", hint=f"from a workstation: fab -H NODE {path}")
@@ -80,24 +90,40 @@ def this_node(environment: Environment, task: FleetTask, named: str = "") -> Fle
         raise UsageError(f"this looks at {name} alone, where it runs, and not at {named}", hint=hint)
     if task.targets in (Targets.ONE, Targets.NAMED) and not named:
         raise UsageError(f"{path} takes the node it is about", hint=f"for example: fab {path} {name}")
-    environment = replace(environment, variables={"PVEFLEET_STATE": _STATE, **environment.variables})
     node = LocalNode(name)
     if path in ACTS_ALONE:
         from pvefleet.app.acting_alone import acting_alone
 
-        # Whoever looks for others from this machine and from this node looks from one place, and it takes two.
-        node.via = f"local via {name}"
         # Of many guests its own are meant.
         return acting_alone(environment, node, named=bool(named) or "guests" in task.places)
     entry = NodeEntry(name=name, pve_name=name, cluster="", endpoint=Endpoint("localhost", 0))
     return Fleet(environment, "", (entry,), (entry,), (node,), Policy(), here=name)
 
 
+def from_files(environment: Environment, options: Mapping[str, Any]) -> Fleet | None:
+    """Return the fleet that ``--replay`` or ``--offline`` among a task's *options* ask for; None without these."""
+    if not options.get("offline"):
+        return replayed(environment, Path(options["replay"])) if options.get("replay") else None
+    if other := next((name for name in ("replay", "record", "watch") if options.get(name)), ""):
+        raise UsageError("--offline shows one moment of the past", hint=f"leave --{other} out")
+    from pvefleet.facts import offline
+    from pvefleet.views.present import present_aside
+
+    path = typed_path(options["offline"])
+    look, then, what = offline.load(path)
+    age = environment.clock() - datetime.fromisoformat(look.taken_at).timestamp()
+    present_aside(f"no node is asked: this is the {what}, {span(max(0.0, age))} old")
+    return replace(_as_then(environment, then, path), offline=look)
+
+
 def replayed(environment: Environment, folder: Path) -> Fleet:
     """Return a fleet that reads a recording, by the command line and hosts.toml of then, and has no node to act on."""
     from pvefleet.facts.recording import asked
 
-    then = asked(folder)
+    return _as_then(environment, asked(folder), folder)
+
+
+def _as_then(environment: Environment, then: Asked, folder: Path) -> Fleet:
     entries = tuple(NodeEntry(name, pve_name, "", Endpoint("", 0)) for name, pve_name in then.nodes)
     targets = tuple(entry for entry in entries if not then.named or entry.name in then.named)
     policy = Policy(rpo_seconds=then.rpo_seconds)

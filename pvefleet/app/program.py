@@ -16,8 +16,8 @@ from invoke.parser.argument import Argument
 from pvefleet.app.command_line import HOSTS, prepare
 from pvefleet.app.task import FleetTask, usage
 from pvefleet.app.task_list import TaskHelpReport, lists, show_list
+from pvefleet.core.release import VERSION
 
-VERSION = "0.2.0.dev0"
 NAME = "pvefleet"
 EXECUTOR = "pvefleet.app.executor.FleetExecutor"
 """What fabric.yaml says in a checkout."""
@@ -108,8 +108,14 @@ class NodeProgram(Program):
         super().__init__(tasks, f"{VERSION}\nInvoke {invoke.__version__}", NodeSettings)
 
     def core_args(self) -> list[Argument]:
-        """Return the options, with the one that names nodes."""
-        return [*super().core_args(), Argument(names=(HOSTS, "hosts"), help="The node that a task is about.")]
+        """Return the options, with those of ``fab`` that say how nodes are reached."""
+        return [
+            *super().core_args(),
+            Argument(names=(HOSTS, "hosts"), help="The nodes that a task is about."),
+            Argument(names=("i", "identity"), kind=list, help="The private key; default: root's own."),
+            Argument(names=("t", "connect-timeout"), kind=int, help="Seconds that reaching a node may take."),
+            Argument(names=("alone",), kind=bool, default=False, help="Ask no other node: this one's own view."),
+        ]
 
 
 def _show(report: TaskHelpReport) -> None:

@@ -10,6 +10,8 @@ from pvefleet.core.errors import Refused
 
 VIEWS = {
     "StatusReport": "pvefleet.status.view:print_status",
+    "ClustersReport": "pvefleet.status.clusters_view:print_clusters",
+    "AgentReport": "pvefleet.agent.view:print_agent",
     "NodesReport": "pvefleet.status.view:print_nodes",
     "LinksReport": "pvefleet.status.view:print_links",
     "CorosyncReport": "pvefleet.corosync.view:print_corosync",

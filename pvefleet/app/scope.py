@@ -26,6 +26,8 @@ class Targets(StrEnum):
     """Those that are named; there is no default."""
     ONE = "one"
     """Exactly one node, and it has to be named."""
+    CLUSTERS = "clusters"
+    """Every node of every cluster."""
     NONE = "none"
     """No node at all: it runs here, and needs neither hosts.toml nor a cluster."""
 

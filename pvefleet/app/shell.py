@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import os
 import signal
-from contextlib import suppress
-from typing import NoReturn
+from contextlib import closing, suppress
+from typing import TYPE_CHECKING, NoReturn
 
-from parsers import corosync_conf
-from parsers.errors import ParseError
-from pvefleet.core.errors import NodeError, UsageError
+from pvefleet.app.node_inventory import own_cluster
+from pvefleet.core.errors import NodeError, NotUnderstood, UsageError
+from pvefleet.core.inventory import Inventory, NodeEntry, meant
 from pvefleet.core.node import Node
-from pvefleet.core.node_name import same_host
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.views.live_line import given_away
 from pvefleet.views.present import present_aside
 
-_CONF = "/etc/corosync/corosync.conf"
+if TYPE_CHECKING:
+    from pvefleet.fleet.ssh.openssh import Stop
 
 
 def open_shell(fleet: Fleet, node: str) -> NoReturn:
@@ -25,17 +25,10 @@ def open_shell(fleet: Fleet, node: str) -> NoReturn:
     if inventory is None:
         raise UsageError(f"on a node itself, type: ssh root@{_address(fleet.nodes[0], node)}")
     from pvefleet.fleet.ssh.openssh import ssh_argv
-    from pvefleet.fleet.ssh.way import way_to
 
     (entry,) = fleet.targets
     with fleet.waits.answers([entry.name]):
-        way = way_to(
-            entry,
-            inventory,
-            peers=fleet.entries,
-            passphrase=fleet.passphrase,
-            seconds=fleet.policy.connect_seconds,
-        )
+        way = _way(fleet, inventory, entry)
     through = "".join(f" via {stop.name}" for stop in reversed(way[:-1]))
     present_aside(f"{entry.name} is reached at {way[-1].endpoint}{through}")
     given_away()
@@ -47,11 +40,22 @@ def open_shell(fleet: Fleet, node: str) -> NoReturn:
         raise UsageError(f"ssh cannot be started: {error.strerror}", hint="apt-get install openssh-client") from error
 
 
+def _way(fleet: Fleet, inventory: Inventory, entry: NodeEntry) -> tuple[Stop, ...]:
+    """Return the way on which a login works now."""
+    if fleet.stands_on:
+        from pvefleet.fleet.ssh.openssh import stops
+
+        with closing(fleet.connect_again(entry)) as node:
+            node.run(("true",), timeout=5.0)
+            return stops(entry.name, inventory, {entry.name: node.via})
+    from pvefleet.fleet.ssh.way import way_to
+
+    seconds = fleet.policy.connect_seconds
+    return way_to(entry, inventory, peers=fleet.entries, passphrase=fleet.passphrase, seconds=seconds)
+
+
 def _address(here: Node, name: str) -> str:
     """Return where corosync on this node finds another one, whose name nobody may know; else the name."""
-    with suppress(NodeError, ParseError):
-        conf = corosync_conf.read(here.run(("cat", _CONF), timeout=5.0).text)
-        for node in conf.nodes:
-            if node.addresses and same_host(node.name or "", name):
-                return node.addresses[0][1]
+    with suppress(NodeError, NotUnderstood):
+        return next((entry.endpoint.host for entry in meant(name, own_cluster(here).nodes)), name)
     return name

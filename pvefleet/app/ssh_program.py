@@ -9,7 +9,8 @@ import fabric
 from fabric.main import Fab
 from invoke import Collection
 
-from pvefleet.app.program import EXECUTOR, VERSION, Program
+from pvefleet.app.program import EXECUTOR, Program
+from pvefleet.core.release import VERSION
 
 
 class Settings(fabric.Config):  # type: ignore[misc]

@@ -48,6 +48,7 @@ class FleetTask(Task[Any]):
         asks_to_apply: does it only plan unless ``--apply`` is given?
         unattended: is it run by a timer? Then it asks nothing, waits for others, and tells only what went wrong.
         lists: is its report a list of things with a name each? Then ``-o name`` prints these alone.
+        json_alone: has its report no other form?
         follows: does it tell events while it runs? Then ``--json`` prints lines, the report last.
         names: arguments that are given by their place, in order; those with a default may be left out. ``node`` names
             the targets as ``-H`` does, where the body has no such argument or a task has to be told them: there it
@@ -71,6 +72,7 @@ class FleetTask(Task[Any]):
         asks_to_apply: bool = False,
         unattended: bool = False,
         lists: bool = False,
+        json_alone: bool = False,
         follows: bool = False,
         names: Sequence[str] = (),
         iterable: Sequence[str] = (),
@@ -103,6 +105,7 @@ class FleetTask(Task[Any]):
         self.asks_to_apply = asks_to_apply
         self.unattended = unattended
         self.lists = lists
+        self.json_alone = json_alone
         self.follows = follows or changes
         self.also = also or {}
 
@@ -120,6 +123,7 @@ class FleetTask(Task[Any]):
         if self.reads:
             arguments.append(Argument(names=("record",), help="Keep what the nodes said in this new folder."))
             arguments.append(Argument(names=("replay",), help="Read a recording instead of the nodes."))
+            arguments.append(Argument(names=("offline",), help="Read a black box or a backup instead of the nodes."))
             arguments.append(Argument(names=("watch",), help="Show it anew every so many seconds, until interrupted."))
         if self.changes:
             asks = ("plan", "Print the plan and end: 0 it would run, 3 not.")
@@ -156,6 +160,8 @@ class FleetTask(Task[Any]):
         """Take out of the options what says how the report is printed."""
         flags = [one for one in (Output.JSON, Output.WIDE) if typed.pop(one, False)]
         word = typed.pop("output", None)
+        if self.json_alone:
+            return Output.JSON
         if word is None:
             return flags[0] if flags else Output.TABLES
         if word in self.outputs:
@@ -173,10 +179,11 @@ class FleetTask(Task[Any]):
         output = self._output(kwargs)
         context, rest = args[0], args[1:]
         node = kwargs.pop(NODE_ARGUMENT, "") if self.names_node and not self._hands_node else ""
-        record, replay, seconds = (kwargs.pop(name, None) for name in ("record", "replay", "watch"))
+        files = {name: kwargs.pop(name, None) for name in ("record", "replay", "offline", "watch")}
+        record, seconds = files["record"], files["watch"]
         with_executor = isinstance(context, FleetContext)
         if not with_executor:
-            context = self._on_this_node(context, replay, kwargs, node)
+            context = self._on_this_node(context, files, kwargs, node)
         if record:
             context.fleet = replace(context.fleet, record=Path(record))
         context.as_json = output is Output.JSON
@@ -207,14 +214,14 @@ class FleetTask(Task[Any]):
             raise Exit(code=int(code))
         return code
 
-    def _on_this_node(self, context: Any, replay: str | None, typed: Mapping[str, Any], node: str) -> Any:
+    def _on_this_node(self, context: Any, files: Mapping[str, Any], typed: Mapping[str, Any], node: str) -> Any:
         """Return a context for the node we stand on, or refuse: nothing else may run a native command here."""
         from pvefleet.app.on_node import context_on_node
 
         try:
             check_typed(typed)
             self.check(typed)
-            return context_on_node(context, self, replay, node)
+            return context_on_node(context, self, files, node)
         except PvefleetError as error:
             report_error(error)
             raise Exit(code=int(error.exit_code)) from error

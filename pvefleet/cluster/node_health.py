@@ -11,10 +11,10 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.node_name import node_name
 from pvefleet.core.versions import oldest
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.observation import Problem, ProblemKind, Seen
+from pvefleet.facts.observation import NOT_KEPT, Problem, ProblemKind, Seen
 from pvefleet.findings.health import CLOCK_OFF, PVE_VERSIONS_DIFFER
 from pvefleet.findings.node import ANOTHER_MACHINE
-from pvefleet.findings.output import OUTPUT_NOT_UNDERSTOOD, SOURCE_SILENT
+from pvefleet.findings.output import OUTPUT_NOT_UNDERSTOOD, SOURCE_NOT_KEPT, SOURCE_SILENT
 from pvefleet.findings.pmxcfs import PMXCFS_APART, PMXCFS_HANGS, PMXCFS_NOT_RUNNING, PMXCFS_READ_ONLY
 
 
@@ -109,6 +109,8 @@ def unanswered(
         if problem.kind is ProblemKind.NOT_UNDERSTOOD:
             message = f"the output of {seen.source} on {node.name} was not understood"
             yield OUTPUT_NOT_UNDERSTOOD.finding(node.name, message, [problem.message])
+        elif problem.message == NOT_KEPT:
+            yield SOURCE_NOT_KEPT.finding("file", "the file does not hold all that this report reads", [seen.source])
         elif problem.kind is not ProblemKind.SKIPPED and seen.source not in explained:
             yield SOURCE_SILENT.finding(node.name, f"{seen.source} on {node.name}: {problem.message}")
 

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import TypedDict
 
 from pvefleet.cluster.membership import conf_of_record, membership
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.findings.output import OUTPUT_NOT_UNDERSTOOD
+from pvefleet.findings.output import OUTPUT_NOT_UNDERSTOOD, SOURCE_NOT_KEPT
 
 _ORDER = {Severity.CRITICAL: 0, Severity.WARNING: 1, Severity.INFO: 2}
 
@@ -35,7 +36,7 @@ def common(
         read: how many nodes said what the report is about; None: all that answered.
         unclear: was output not understood, though no finding says so?
     """
-    found, read = by_severity(findings), len(facts.seen) if read is None else read
+    found, read = by_severity(_not_kept_once(tuple(findings))), len(facts.seen) if read is None else read
     return {
         "cluster": cluster_name(facts),
         "taken_at": facts.taken_at,
@@ -46,6 +47,14 @@ def common(
         "findings": found,
         "exit_code": _exit_code(found, read, unclear or any(one.code == OUTPUT_NOT_UNDERSTOOD for one in found)),
     }
+
+
+def _not_kept_once(findings: Sequence[Finding]) -> Sequence[Finding]:
+    """Return the findings with all that a black box or a backup lacks as one, behind what it shows."""
+    lacking = [one for one in findings if one.code == SOURCE_NOT_KEPT]
+    sources = tuple(dict.fromkeys(source for one in lacking for source in one.evidence))
+    others = [one for one in findings if one.code != SOURCE_NOT_KEPT]
+    return [*others, *(replace(one, evidence=sources) for one in lacking[:1])]
 
 
 def by_severity(findings: Iterable[Finding]) -> tuple[Finding, ...]:

@@ -125,7 +125,12 @@ class OperatorStatement:
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """Everything that was looked at for one node. *power* is in order; empty where it has no BMC, or nobody asked."""
+    """Everything that was looked at for one node.
+
+    Attributes:
+        power: in order; empty where it has no BMC, or nobody asked.
+        survivor: the node that we stand on, if it has nobody left: then there is no second vantage point to be had.
+    """
 
     node: str
     vantages: tuple[Vantage, ...]
@@ -133,6 +138,7 @@ class Evidence:
     fencing: tuple[Fencing, ...] = ()
     power: tuple[PowerReading, ...] = ()
     word: OperatorStatement | None = None
+    survivor: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -86,6 +86,7 @@ class NodeEntry:
         alternatives: further addresses of the same sshd, in order; the link addresses come last, without being listed.
         links: corosync link number to address.
         identity: private key file; None uses the agent.
+        host_keys: ``TYPE BASE64`` of each key that its cluster knows it by; only for who stands on another node of it.
     """
 
     name: str
@@ -98,6 +99,7 @@ class NodeEntry:
     identity: Path | None = None
     gateway: str = ""
     bmc: BmcEntry | None = None
+    host_keys: tuple[str, ...] = ()
 
 
 def meant(name: str, nodes: Iterable[NodeEntry]) -> tuple[NodeEntry, ...]:

@@ -22,6 +22,9 @@ class Outcome(Generic[T]):
     via: str = ""
 
 
+LOCALLY = "local"
+"""How the node is reached that we stand on."""
+
 MOST_PRINTED = 128 << 20
 """Bytes that a command may print. Ten times what any of ours does, and room for a whole cluster's answers here."""
 

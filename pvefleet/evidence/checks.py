@@ -89,6 +89,10 @@ def _silence(evidence: Evidence) -> Rung:
         lines += [f"{vantage.name}: {lack}" for lack in lacks]
     if len(set(silent)) >= VANTAGES:
         return Rung(Level.E1, True, f"silent on every path from {' and '.join(silent)}", tuple(lines))
+    if evidence.survivor in silent:
+        return Rung(
+            Level.E1, True, f"silent on every path from {evidence.survivor}, which has nobody left", tuple(lines)
+        )
     found = f"silent from {silent[0]} alone" if silent else "nobody could look for it everywhere"
     return Rung(Level.E1, False, f"{found}: it takes two vantage points", tuple(lines))
 
@@ -107,6 +111,9 @@ def _lacks(evidence: Evidence, vantage: Vantage) -> Iterator[str]:
 
 
 def _watchdog(evidence: Evidence) -> Rung:
+    if evidence.survivor:
+        # Only who looks at the machine itself, or its BMC, tells a dead node from our own cable.
+        return Rung(Level.E2, False, f"{evidence.survivor} may be the one that is cut off")
     verdicts = [(fencing, tuple(_doubts(fencing))) for fencing in evidence.fencing]
     for fencing, doubts in verdicts:
         if not doubts:

@@ -12,6 +12,7 @@ from pvefleet.cluster.reach import ACCEPTED
 from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.evidence import HERE, Evidence, Fencing, Look, OperatorStatement, Sign, Vantage, Way
 from pvefleet.core.inventory import Endpoint, NodeEntry
+from pvefleet.core.node import LOCALLY
 from pvefleet.evidence.checks import trusted
 from pvefleet.evidence.evidence_probe import Place, Probed, Sighting, Suspect
 from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
@@ -91,11 +92,24 @@ def evidence(entry: NodeEntry, facts: ClusterFacts, seen: Sighting, word: Operat
         fencing=tuple(_fencing(entry, peer, powerless) for peer in peers),
         power=tuple(trusted(reading, entry.pve_name) for reading in seen.power),
         word=word,
+        survivor=_survivor(facts),
     )
+
+
+def _survivor(facts: ClusterFacts) -> str:
+    """Return the node that we stand on, if its corosync has no other member and no other node's sshd has answered."""
+    here = next((node for node in facts.seen if node.via == LOCALLY), None)
+    if here is None or here.quorum.value is None or len(here.quorum.value.members) > 1:
+        return ""
+    errors = [node.error for node in facts.nodes if node is not here]
+    mute = all(isinstance(one, Unreachable) and one.reason not in _GREETED | ACCEPTED for one in errors)
+    return here.name if mute else ""
 
 
 def _here(where: Suspect, peers: Sequence[NodeFacts]) -> Vantage:
     paths = tuple(path for place in where.from_here if place.needed for path in place.paths)
+    if same := next((peer.name for peer in peers if peer.via == LOCALLY), ""):
+        return Vantage(HERE, paths, f"it is {same}, which counts once")
     heard = any(" via " not in peer.via for peer in peers)
     return Vantage(HERE, paths, "" if heard else "it reached no other node itself")
 

@@ -11,6 +11,7 @@ from pvefleet.core.node import Node, Outcome
 from pvefleet.core.remote_files import script
 from pvefleet.facts import (
     acme,
+    black_box,
     ceph,
     certificates,
     corosync,
@@ -50,6 +51,7 @@ SOURCES: Mapping[Section, tuple[Source, ...]] = {
     Section.FALLBACK: fallback.SOURCES,
     Section.TASKS: detached.SOURCES,
     Section.RUNS: held_run.SOURCES,
+    Section.BLACK_BOX: black_box.SOURCES,
     Section.GUESTS: guests.SOURCES,
     Section.HOST_KEY: (health.HOST_KEY,),
     Section.HEALTH: health.SOURCES,
@@ -243,5 +245,7 @@ def _facts(
         next_boot=next_boot.next_boot(answers) if Section.NEXT_BOOT in sections else None,
         packages=packages.packages(answers) if Section.PACKAGES in sections else None,
         upgrade=packages.upgrade(answers) if Section.UPGRADE in sections else None,
+        agent=black_box.agent(answers),
+        last_seen=black_box.last_seen(answers) if Section.BLACK_BOX in sections else None,
         host_key_known=health.host_key_known(answers),
     )

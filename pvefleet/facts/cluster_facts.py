@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from pvefleet.core.errors import NodeError
     from pvefleet.core.evidence import Proof
     from pvefleet.facts.acme import AcmeFacts
+    from pvefleet.facts.black_box import Agent, LastSeen
     from pvefleet.facts.ceph import CephFacts, CephStop
     from pvefleet.facts.certificates import CertificateFacts
     from pvefleet.facts.corosync import CorosyncFacts, CorosyncStart
@@ -146,6 +147,9 @@ class NodeFacts:
     packages: Seen[PackageState] | None = None
     upgrade: Seen[Upgrade] | None = None
     """What an upgrade of all its packages would do."""
+    agent: Agent | None = None
+    last_seen: Seen[tuple[LastSeen, ...]] | None = None
+    """What its black box has of the nodes that cannot tell of their guests."""
     host_key_known: Seen[bool] | None = None
     """Do the others know the machine by a host key that it has?"""
     fingerprint: ClusterFingerprint = UNSAID

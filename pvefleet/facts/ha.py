@@ -333,7 +333,8 @@ def _moving(text: str) -> tuple[Moving, ...]:
 
 def _failovers(answers: Answers) -> Seen[tuple[HaFailover, ...]]:
     """Return the recoveries in the journal; journalctl exits 1 without a word where nothing matches."""
-    exits = (0,) if answers.by_name["ha-journal"].stderr.strip() else (0, 1)
+    answer = answers.by_name.get("ha-journal")
+    exits = (0,) if answer and answer.stderr.strip() else (0, 1)
 
     def parse(text: str) -> tuple[HaFailover, ...]:
         found = filter(None, map(_RECOVERED.match, text.splitlines()))

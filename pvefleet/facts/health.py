@@ -143,11 +143,14 @@ def health(answers: Answers) -> HealthFacts:
 
 def conf_test(answers: Answers) -> Seen[ConfigTest]:
     """Return what ``corosync -t`` says of the node's own file."""
-    answer = answers.by_name["conf-test"]
-    said = answer.stderr.decode("utf-8", "replace").strip().splitlines()
-    verdict = ConfigTest(True, "") if answer.exit == 0 else ConfigTest(False, " ".join(said[:3]))
+
+    def verdict(_text: str) -> ConfigTest:
+        answer = answers.by_name["conf-test"]
+        said = answer.stderr.decode("utf-8", "replace").strip().splitlines()
+        return ConfigTest(True, "") if answer.exit == 0 else ConfigTest(False, " ".join(said[:3]))
+
     absent = ("Can't read file",)
-    return answers.read("conf-test", "corosync -t", lambda _: verdict, exits=(0, _CONF_INVALID), absent=absent)
+    return answers.read("conf-test", "corosync -t", verdict, exits=(0, _CONF_INVALID), absent=absent)
 
 
 def authkey(answers: Answers) -> Seen[str]:

@@ -8,6 +8,9 @@ from typing import Generic, TypeVar
 
 T = TypeVar("T")
 
+NOT_KEPT = "the file does not hold it"
+"""Why a black box or a backup gives no answer."""
+
 
 class ProblemKind(StrEnum):
     """Why a source gave no value."""

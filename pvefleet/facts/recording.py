@@ -6,12 +6,13 @@ configurations carry are overwritten, with as many characters: a recording is ma
 
 from __future__ import annotations
 
+import io
 import json
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from pvefleet.core.errors import NodeError, OutcomeUnknown, TimedOut, Unreachable, UnreachableReason, UsageError
 from pvefleet.core.fingerprint import of_nodes
@@ -22,6 +23,11 @@ from pvefleet.facts.cluster import NodeReading, RawFacts
 from pvefleet.facts.fingerprint import fingerprint
 from pvefleet.facts.section import Section
 from pvefleet.facts.sources import Answer, Answers
+
+if TYPE_CHECKING:
+    from zipfile import Path as ZipPath
+
+    Folder = Path | ZipPath
 
 _FORMAT = 1
 _FRAME = "look.json"
@@ -55,28 +61,44 @@ def save(look: RawFacts, folder: Path, *, named: Sequence[str] = (), rpo_seconds
     """Write *look* to *folder*, which must not hold anything yet. For the rest see :class:`Asked`."""
     try:
         begin(folder)
-        nodes = [
-            _save_node(folder, name, pve_name, outcome)
-            for (name, pve_name), outcome in zip(look.nodes, look.outcomes, strict=True)
-        ]
-        frame = {
-            "format": _FORMAT,
-            "cluster": look.cluster,
-            "fingerprint": of_nodes([fingerprint(one.value.answers) for one in look.outcomes if one.value]).text,
-            "taken_at": look.taken_at,
-            "clock_limit": look.clock_limit,
-            "here": look.here,
-            "sections": sorted(look.sections),
-            "named": list(named),
-            "rpo_seconds": rpo_seconds,
-            "nodes": nodes,
-        }
-        (folder / _FRAME).write_text(json.dumps(frame, indent=2) + "\n", encoding="utf-8")
+        for name, data in _files(look, named, rpo_seconds).items():
+            (folder / name).parent.mkdir(exist_ok=True)
+            (folder / name).write_bytes(data)
     except OSError as error:
         raise UsageError(f"cannot record to {folder}: {error.strerror or error}") from error
 
 
-def asked(folder: Path) -> Asked:
+def packed(look: RawFacts, *, rpo_seconds: float | None) -> bytes:
+    """Return the same files as a ZIP archive."""
+    import zipfile
+
+    out = io.BytesIO()
+    with zipfile.ZipFile(out, "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, data in _files(look, (), rpo_seconds).items():
+            archive.writestr(name, data)
+    return out.getvalue()
+
+
+def _files(look: RawFacts, named: Sequence[str], rpo_seconds: float | None) -> dict[str, bytes]:
+    """Return the files of a recording by their paths, the frame last."""
+    files: dict[str, bytes] = {}
+    nodes = [_save_node(files, *names, outcome) for names, outcome in zip(look.nodes, look.outcomes, strict=True)]
+    frame = {
+        "format": _FORMAT,
+        "cluster": look.cluster,
+        "fingerprint": of_nodes([fingerprint(one.value.answers) for one in look.outcomes if one.value]).text,
+        "taken_at": look.taken_at,
+        "clock_limit": look.clock_limit,
+        "here": look.here,
+        "sections": sorted(look.sections),
+        "named": list(named),
+        "rpo_seconds": rpo_seconds,
+        "nodes": nodes,
+    }
+    return files | {_FRAME: json.dumps(frame, indent=2).encode() + b"\n"}
+
+
+def asked(folder: Folder) -> Asked:
     """Return what was asked for when *folder* was recorded; nothing where it holds no look at a cluster."""
     if not (folder / _FRAME).exists():
         return Asked()
@@ -108,16 +130,16 @@ def added(folder: Path, node: str, source: str) -> bytes | None:
     return place.read_bytes() if place.exists() else None
 
 
-def load(folder: Path, wanted: frozenset[Section]) -> RawFacts:
+def load(folder: Folder, wanted: frozenset[Section]) -> RawFacts:
     """Return the look that *folder* holds; a recording without all *wanted* sections is refused."""
     try:
         frame = json.loads((folder / _FRAME).read_text(encoding="utf-8"))
         if frame["format"] != _FORMAT:
             raise UsageError(f"{folder} is a recording of another format ({frame['format']})")
         sections = frozenset(Section(name) for name in frame["sections"])
-        # Without the links' MTU, the change that is under way, or the kernel that waits, a report is whole but for
-        # that; older recordings hold the first with BASE, and the others not at all.
-        missing = sorted(wanted - sections - {Section.REACH, Section.RUNS, Section.NEXT_BOOT})
+        # Without the links' MTU, the change that is under way, the kernel that waits, or the agent, a report is whole
+        # but for that; older recordings hold the first with BASE, and the others not at all.
+        missing = sorted(wanted - sections - {Section.REACH, Section.RUNS, Section.NEXT_BOOT, Section.BLACK_BOX})
         if missing:
             raise UsageError(
                 f"the recording in {folder} has no {', '.join(missing)}", hint="record again with the same command"
@@ -143,23 +165,21 @@ def _nodes(frame: dict[str, Any]) -> tuple[tuple[str, str], ...]:
     return tuple(zip(names, names_in_cluster([str(node["pve_name"]) for node in frame["nodes"]]), strict=True))
 
 
-def _save_node(folder: Path, name: str, pve_name: str, outcome: Outcome[NodeReading]) -> dict[str, Any]:
+def _save_node(files: dict[str, bytes], name: str, pve_name: str, outcome: Outcome[NodeReading]) -> dict[str, Any]:
     frame: dict[str, Any] = {"name": name, "pve_name": pve_name, "seconds": outcome.seconds, "via": outcome.via}
     if outcome.error is not None:
         frame["error"] = error_frame(outcome.error)
     reading = outcome.value
     if reading is not None:
-        place = folder / name
-        place.mkdir()
         exits: dict[str, int | str | None] = {}
         for source, answer in reading.answers.by_name.items():
             exits[source] = "skipped" if answer.skipped else answer.exit
             for ending, data in (("out", answer.stdout), ("err", answer.stderr)):
                 if data:
                     # Configurations travel packed: what is to be hidden in them has to be unpacked first.
-                    packed = source == _PACKED and ending == "out"
-                    kept = guest_configs.rewritten(data, _without_secrets) if packed else _without_secrets(data)
-                    (place / f"{source}.{ending}").write_bytes(kept)
+                    in_tar = source == _PACKED and ending == "out"
+                    kept = guest_configs.rewritten(data, _without_secrets) if in_tar else _without_secrets(data)
+                    files[f"{name}/{source}.{ending}"] = kept
         frame |= {
             "sent": reading.sent,
             "received": reading.received,
@@ -170,7 +190,7 @@ def _save_node(folder: Path, name: str, pve_name: str, outcome: Outcome[NodeRead
     return frame
 
 
-def _load_node(folder: Path, frame: dict[str, Any]) -> Outcome[NodeReading]:
+def _load_node(folder: Folder, frame: dict[str, Any]) -> Outcome[NodeReading]:
     name = str(frame["name"])
     if "/" in name or name.startswith("."):
         raise ValueError(f"{name!r} is no node's name")
@@ -192,7 +212,7 @@ def _load_node(folder: Path, frame: dict[str, Any]) -> Outcome[NodeReading]:
     return Outcome(name, reading, error, float(frame["seconds"]), str(frame["via"]))
 
 
-def _bytes(path: Path) -> bytes:
+def _bytes(path: Folder) -> bytes:
     return path.read_bytes() if path.exists() else b""
 
 

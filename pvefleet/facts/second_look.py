@@ -1,20 +1,22 @@
-"""A second look for guests whose configuration nobody read: one more round trip, to one node, only where it is needed.
+"""One more round trip, only where it is needed: for the black boxes, and for guests whose configuration nobody read.
 
-It is needed where both speakers (see :mod:`pvefleet.facts.guest_configs`) were not reached and a node besides them
+That happens where both speakers (see :mod:`pvefleet.facts.guest_configs`) were not reached and a node besides them
 was not either, where a node's map of members is stale, and on a node that looks at itself alone.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from pvefleet.core.node import Outcome
-from pvefleet.facts import guest_configs, pmxcfs
+from pvefleet.facts import black_box, guest_configs, pmxcfs
 from pvefleet.facts.cluster import FactsScript, NodeReading, RawFacts
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.section import Section
-from pvefleet.facts.sources import compose, script_seconds
+from pvefleet.facts.sources import Answer, compose, script_seconds
+
+Readings = Sequence[Outcome[NodeReading]]
 
 _ALL, _PLACE = guest_configs.EVERYTHING.name, guest_configs.SOURCES[0].name
 
@@ -32,13 +34,29 @@ def complete(look: RawFacts, facts: ClusterFacts, ask: Callable[[str, FactsScrip
     if teller is None:
         return look
     reading = ask(teller.name, QUESTION).value
-    if reading is None:
+    return look if reading is None else _with(look, teller.name, {_PLACE: reading.answers.by_name[_ALL]})
+
+
+def with_black_boxes(
+    look: RawFacts, facts: ClusterFacts, ask: Callable[[Sequence[str], FactsScript], Readings]
+) -> RawFacts:
+    """Return *look* with what the agents have kept of nodes that cannot tell of their guests; *ask* takes names."""
+    keepers = [node.name for node in facts.seen if node.agent]
+    silent = [node.pve_name for node in facts.nodes if node.guests_owned.value is None]
+    if not keepers or not silent:
         return look
-    at = [name for name, _ in look.nodes].index(teller.name)
+    source = black_box.last_seen_source(silent)
+    for one in ask(keepers, FactsScript(frozenset(), compose([], source), script_seconds([], source))):
+        if one.value is not None:
+            look = _with(look, one.node, one.value.answers.by_name)
+    return look
+
+
+def _with(look: RawFacts, node: str, more: Mapping[str, Answer]) -> RawFacts:
+    at = [name for name, _ in look.nodes].index(node)
     before = look.outcomes[at]
     assert before.value is not None
-    by_name = dict(before.value.answers.by_name) | {_PLACE: reading.answers.by_name[_ALL]}
-    answers = replace(before.value.answers, by_name=by_name)
+    answers = replace(before.value.answers, by_name={**before.value.answers.by_name, **more})
     patched = replace(before, value=replace(before.value, answers=answers))
     return replace(look, outcomes=(*look.outcomes[:at], patched, *look.outcomes[at + 1 :]))
 

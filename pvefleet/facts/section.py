@@ -27,6 +27,8 @@ class Section(StrEnum):
     """Native commands that were started detached on the node, and how they ended."""
     RUNS = "runs"
     """The change of this tool that holds the node's lease."""
+    BLACK_BOX = "black-box"
+    """The agent; and, by a second look, what its box has of nodes that cannot tell of their guests now."""
     GUESTS = "guests"
     """The node's own guests with their state, and every guest that runs there."""
     GUEST_CONFIGS = "guest-configs"

@@ -163,7 +163,7 @@ def compose(sources: Sequence[Source], probe: Source) -> str:
     bound = [source for source in sources if source.needs_pmxcfs]
     lines = [
         _HEAD,
-        f"names={shlex.quote(' '.join(names))} jobs={len(names)} limit={script_seconds(sources, probe) - 1}\n",
+        f"names='{' '.join(names)}' jobs={len(names)} limit={script_seconds(sources, probe) - 1}\n",
     ]
     lines += [f"({job}) >/dev/null 2>&1 </dev/null &\n" for job in _jobs(free)]
     lines.append(f"(\n{_job(probe)}\n")
@@ -264,8 +264,7 @@ class Answers:
 
     def read_archive(self, name: str, source: str, parser: Callable[[bytes], T]) -> Seen[T]:
         """Return what *parser* makes of the answer called *name*, which has an archive of tar in it."""
-        stdout = self.by_name[name].stdout
-        return self.read(name, source, lambda _: parser(stdout), exits=(0, _TAR_CHANGED))
+        return self.read(name, source, lambda _: parser(self.by_name[name].stdout), exits=(0, _TAR_CHANGED))
 
 
 class BrokenOff(ValueError):

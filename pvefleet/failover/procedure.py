@@ -13,6 +13,7 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import departure
+from pvefleet.cluster.black_box import remembered
 from pvefleet.cluster.run import GuestMove
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
@@ -80,6 +81,7 @@ class Failover(Procedure[Premise]):
             Section.TASKS,
             Section.MENTIONS,
             Section.EVIDENCE,
+            Section.BLACK_BOX,
         }
     )
     premise_type: ClassVar[type[Premise]] = Premise
@@ -135,6 +137,7 @@ class Failover(Procedure[Premise]):
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what speaks against it: a node that may live, no quorum; and the risks of single guests."""
         yield from failover_findings.failover_findings(facts, self.wish)
+        yield from remembered(facts)
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return what becomes of each guest, for the plan."""

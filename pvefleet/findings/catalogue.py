@@ -10,6 +10,7 @@ from types import ModuleType
 
 from pvefleet.findings import (
     acme,
+    agent,
     architecture,
     ceph,
     certificates,
@@ -59,6 +60,7 @@ _AREAS = (
     pmxcfs,
     health,
     runs,
+    agent,
     certificates,
     acme,
     ha,

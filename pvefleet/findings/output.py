@@ -18,3 +18,11 @@ SOURCE_SILENT = Kind(
     "Run it there by hand. What else is wrong, on {subject}: uptime; systemctl --failed",
     acceptable=True,
 )
+
+SOURCE_NOT_KEPT = Kind(
+    "OUT-W-0003",
+    "the file does not hold all",
+    "A backup has the configuration alone; a black box lacks what would cost the nodes too much. What rests on the "
+    "rest is shown as unknown.",
+    "The nodes know it: fab cluster.status",
+)

@@ -5,7 +5,9 @@ from __future__ import annotations
 import ipaddress
 import re
 
-from pvefleet.core.inventory import Endpoint
+from pvefleet.core.inventory import Endpoint, NodeEntry
+
+SSH_PORT = 22
 
 _LABEL = re.compile(r"(?!-)[A-Za-z0-9_-]{1,63}(?<!-)\Z")
 _BRACKETED = re.compile(r"\[([^\]]*)\](?::(.*))?\Z", re.DOTALL)
@@ -58,3 +60,24 @@ def _port(text: str) -> int:
     number = int(text)
     check_port(number)
     return number
+
+
+def outer_addresses(entry: NodeEntry) -> tuple[Endpoint, ...]:
+    """Return the addresses at which *entry* may be reached from here, in the order to try them.
+
+    The link addresses come last, unless a loopback address leads to the node: then a forwarder stands in front of it,
+    and what a link address means on this side of it is anybody's guess.
+    """
+    stated = (entry.endpoint, *entry.alternatives)
+    if entry.endpoint.is_loopback:
+        return stated
+    links = tuple(Endpoint(address, entry.endpoint.port) for _, address in entry.links)
+    return tuple(dict.fromkeys((*stated, *links)))
+
+
+def inner_addresses(entry: NodeEntry) -> tuple[Endpoint, ...]:
+    """Return the addresses at which another node of the cluster may reach *entry*: its links first."""
+    port = SSH_PORT if entry.endpoint.is_loopback else entry.endpoint.port
+    links = tuple(Endpoint(address, port) for _, address in entry.links)
+    stated = tuple(place for place in (entry.endpoint, *entry.alternatives) if not place.is_loopback)
+    return tuple(dict.fromkeys((*links, *stated)))

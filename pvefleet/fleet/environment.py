@@ -10,13 +10,15 @@ import sys
 import time
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
 from pvefleet.core.errors import UsageError
 from pvefleet.fleet.places import typed_path
 
+_NODE_STATE = "/var/lib/pvefleet/operator"
+"""Where runs are kept that somebody began on the node: beside its own copies, not in them."""
 _STEADY = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 _BEGAN = time.time() - time.clock_gettime(_STEADY)
 
@@ -87,3 +89,8 @@ class Environment:
 def current() -> Environment:
     """Return the environment of this process."""
     return Environment(dict(os.environ), sys.stdin.isatty() and sys.stderr.isatty())
+
+
+def with_node_state(environment: Environment) -> Environment:
+    """Return *environment* with a node's own folder for its state, unless another one is named."""
+    return replace(environment, variables={"PVEFLEET_STATE": _NODE_STATE, **environment.variables})

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from pvefleet.core.inventory import Inventory, NodeEntry, Policy
 from pvefleet.core.node import Node, Outcome, close_all
@@ -13,6 +13,9 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.waiting import Waits
+
+if TYPE_CHECKING:
+    from pvefleet.facts.cluster import RawFacts
 
 T = TypeVar("T")
 
@@ -29,13 +32,16 @@ class Fleet:
         targets: what ``-H`` named, else every node of the cluster.
         entries: every node of the cluster.
         nodes: a way to each of the entries, in the same order; nothing is connected before the first command.
-        here: the node we stand on (``inv`` on a node), or empty.
-        inventory: hosts.toml; None on a node.
+        here: the node that looks at itself alone (``inv`` on a node), or empty.
+        stands_on: the node that we run on, and reach the others from by the system's ``ssh``; else empty.
+        inventory: hosts.toml, or what a node knows of its cluster; None on one that asks nobody.
+        clusters: for a task about all clusters of hosts.toml, the fleet of each.
         named: did ``-H`` name the targets?
         remainder: what followed ``--`` on the command line.
         passphrase: knows or asks for the passphrase of a private key.
         record: folder to keep what the nodes said in, or None.
         replay: folder of a recording to read instead of the nodes, or None.
+        offline: what a black box or a backup holds, where *replay* is one of these.
         waits: who is waited for right now.
     """
 
@@ -48,10 +54,13 @@ class Fleet:
     here: str = ""
     inventory: Inventory | None = None
     named: bool = False
+    stands_on: str = ""
+    clusters: tuple[Fleet, ...] = ()
     remainder: str = ""
     passphrase: Callable[[Path], str | None] = field(default=lambda _: None, repr=False)
     record: Path | None = None
     replay: Path | None = None
+    offline: RawFacts | None = field(default=None, repr=False)
     waits: Waits = field(default_factory=Waits, repr=False, compare=False)
     _open: Callable[[Sequence[NodeEntry]], tuple[Node, ...]] | None = field(default=None, repr=False)
 
@@ -85,10 +94,22 @@ class Fleet:
 
     def facts(self, *sections: Section) -> ClusterFacts:
         """Read every node of the cluster, one script and one round trip each: BASE, and the *sections* named."""
-        from pvefleet.facts import cluster, recording, second_look
+        from pvefleet.facts import cluster, recording
 
+        if self.offline is not None:
+            return cluster.assemble(replace(self.offline, sections=frozenset({Section.BASE, *sections})))
         if self.replay is not None:
             return cluster.assemble(recording.load(self.replay, frozenset(sections)))
+        look, facts = self.look(*sections)
+        if self.record is not None:
+            named = [entry.name for entry in self.targets] if self.named else []
+            recording.save(look, self.record, named=named, rpo_seconds=self.policy.rpo_seconds)
+        return facts
+
+    def look(self, *sections: Section) -> tuple[RawFacts, ClusterFacts]:
+        """Return what the nodes say now, undigested and as facts."""
+        from pvefleet.facts import cluster, second_look
+
         asked = cluster.question(*sections)
 
         def on_all(work: Callable[[Node], cluster.NodeReading]) -> Sequence[Outcome[cluster.NodeReading]]:
@@ -107,19 +128,17 @@ class Fleet:
         )
         facts = cluster.assemble(look)
 
-        def ask(name: str, question: cluster.FactsScript) -> Outcome[cluster.NodeReading]:
+        def ask(names: Sequence[str], question: cluster.FactsScript) -> second_look.Readings:
             def read(node: Node) -> cluster.NodeReading:
                 return cluster.read_node(node, question, nonce=self.environment.nonce(), clock=self.environment.clock)
 
-            node = next(node for node in self.nodes if node.name == name)
-            return self.fan_out(read, nodes=(node,), seconds=question.seconds)[0]
+            nodes = [node for node in self.nodes if node.name in names]
+            return self.fan_out(read, nodes=nodes, seconds=question.seconds)
 
-        whole = second_look.complete(look, facts, ask)
-        if self.record is not None:
-            named = [entry.name for entry in self.targets] if self.named else []
-            recording.save(whole, self.record, named=named, rpo_seconds=self.policy.rpo_seconds)
-        return facts if whole is look else cluster.assemble(whole)
+        whole = second_look.complete(look, facts, lambda name, question: ask([name], question)[0])
+        whole = second_look.with_black_boxes(whole, facts, ask)
+        return whole, facts if whole is look else cluster.assemble(whole)
 
     def close(self) -> None:
         """Close every connection."""
-        close_all(self.nodes)
+        close_all(node for one in (self, *self.clusters) for node in one.nodes)

@@ -17,7 +17,8 @@ from pvefleet.core.errors import InventoryError, UsageError
 if TYPE_CHECKING:
     from pvefleet.fleet.environment import Environment
 
-_PACKAGE = Path(__file__).resolve().parents[1]
+# Links stay: the single file is reached by one, to a copy in memory that has no other name.
+_PACKAGE = Path(__file__).absolute().parents[1]
 _BESIDE = _PACKAGE / "_beside"
 """In the installed package it holds what stands beside pvefleet/ in a checkout."""
 
@@ -41,7 +42,7 @@ def hosts_toml(environment: Environment) -> Path:
     Raises:
         InventoryError: there is none, or it may have been put there by anybody.
     """
-    if found := _in_use(environment):
+    if found := hosts_toml_in_use(environment):
         return found
     raise InventoryError(
         f"there is no hosts.toml, which names the nodes, in {' or '.join(map(str, _folders()))}",
@@ -56,7 +57,7 @@ def hosts_toml_to_write(environment: Environment) -> Path:
         InventoryError: it may have been put there by anybody.
         UsageError: the user has no home.
     """
-    if found := _in_use(environment):
+    if found := hosts_toml_in_use(environment):
         return found
     from platformdirs import user_config_path
 
@@ -66,7 +67,8 @@ def hosts_toml_to_write(environment: Environment) -> Path:
     raise UsageError("this user has no home folder for a hosts.toml", hint="name a place: PVEFLEET_HOSTS=FILE")
 
 
-def _in_use(environment: Environment) -> Path | None:
+def hosts_toml_in_use(environment: Environment) -> Path | None:
+    """Return the hosts.toml that holds; None where there is none."""
     named = environment.variables.get("PVEFLEET_HOSTS")
     if named:
         path = Path(named)
@@ -89,7 +91,7 @@ def _folders() -> Iterator[Path]:
         here = Path.cwd()
     if here and os.access(here, os.X_OK):
         yield here
-    if (root := project_root()) not in (here, _BESIDE):
+    if (root := project_root()) not in (here, _BESIDE) and root.is_dir():
         yield root
     from platformdirs import user_config_path
 

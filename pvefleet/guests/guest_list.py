@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from parsers.guest_conf import GuestConf
+from pvefleet.cluster.black_box import remembered
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.outside import HOW
 from pvefleet.cluster.report_fields import common
@@ -116,7 +117,7 @@ def guest_list(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()) 
     """Return the report of ``guest.list``; takes and raises what :func:`choose` does."""
     chosen = choose(facts, selector, on, lists=True)
     return GuestListReport(
-        **common(facts, chosen.findings, unclear=chosen.unclear),
+        **common(facts, (*chosen.findings, *remembered(facts)), unclear=chosen.unclear),
         selector=selector.text,
         guests_total=len(chosen.inventory.guests),
         guests=tuple(_row(guest) for guest in chosen.guests),

@@ -25,7 +25,8 @@ _GUESTS = (Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG)
 def ha_status(fleet: Fleet) -> HaReport:
     """Return the report of ``ha.status``."""
     # An older recording has HA alone: its report is whole but for the best practices.
-    return with_best_practices(fleet.facts(Section.HA, Section.HA_HISTORY, *(() if fleet.replay else _GUESTS)))
+    guests = () if fleet.replay and not fleet.offline else _GUESTS
+    return with_best_practices(fleet.facts(Section.HA, Section.HA_HISTORY, *guests))
 
 
 def with_best_practices(facts: ClusterFacts) -> HaReport:

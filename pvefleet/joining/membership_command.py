@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from pathlib import Path
 
 from pvefleet.app.change import Informed
 from pvefleet.app.expected_votes import stated_off
@@ -62,7 +63,7 @@ def join(
         through="" if to == fleet.cluster else to,
         transport=Transport(transport),
         fingerprint=fingerprint,
-        login=_own_key(fleet.targets[0], facts),
+        login=_roots_key(fleet.targets[0]) if fleet.stands_on else _own_key(fleet.targets[0], facts),
         redo_qdevice=redo_qdevice,
         pairs=ask_pairs(fleet, facts, chosen),
     )
@@ -89,6 +90,14 @@ def _votes(text: str, *, least: int) -> int:
     return int(text)
 
 
+def _roots_key(entry: NodeEntry) -> str:
+    """Return the public key that the node we stand on logs in with; empty where it cannot be told."""
+    try:
+        return Path(f"{entry.identity or '/root/.ssh/id_rsa'}.pub").read_text(encoding="utf-8").strip()
+    except (OSError, UnicodeDecodeError):
+        return ""
+
+
 def _own_key(entry: NodeEntry, facts: ClusterFacts) -> str:
     """Return the public key that we log in with on a node; empty where it cannot be told."""
     from pvefleet.fleet.ssh.identity import agent_keys, public_half
@@ -106,6 +115,9 @@ def remove(fleet: Fleet, *, dead: bool, off: Sequence[str], drain: bool = False)
     *off* has ``NODE=HOW IT IS KNOWN`` for each node that an operator states to be off.
     """
     names = tuple(entry.name for entry in fleet.targets)
+    if fleet.stands_on in names:
+        hint = f"from another node: fab cluster.remove {fleet.stands_on}"
+        raise UsageError(f"this runs on {fleet.stands_on}, which would be switched off half way", hint=hint)
     if off and not dead:
         raise UsageError("--off is about nodes that are down", hint="add --dead")
     if len(names) > 1 and not dead:

@@ -30,11 +30,13 @@ class Premise:
         storages: those of the node that the cluster uses as well.
         removal: how it leaves the nodelist, where that still has it.
         elsewhere: the guests of other nodes whose configuration may go from it: the cluster was seen to have it.
+        untold: is it done at the node's console, while no other node can be told?
     """
 
     storages: tuple[str, ...]
     removal: remove_node.Premise | None
     elsewhere: tuple[int, ...] = ()
+    untold: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +77,8 @@ class ResetNode(Procedure[Premise]):
 
     def told(self, premise: Premise) -> tuple[str, ...]:
         """Return the same, and what is to become of a QDevice that could not be removed yet."""
+        if premise.untold:
+            return (*self.afterwards, f"if the others still list it, from one of them: fab cluster.remove {self.node}")
         return (*self.afterwards, *(remove_node.device_later(premise.removal) if premise.removal else ()))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
@@ -84,13 +88,16 @@ class ResetNode(Procedure[Premise]):
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return what has to be disabled on the node, and how it leaves the nodelist."""
         leaves = None
-        if removal.listed(facts, self.node) and not separation.last(facts, self.node):
+        listed = removal.listed(facts, self.node) and not separation.last(facts, self.node)
+        cut_off = separation.cut_off(facts, self.node)
+        if listed and not cut_off:
             # It is not shut down: once it is on its own it has nothing by which it could act as a member.
             leaves = replace(RemoveNode((self.node,)).premise(facts), runs=False)
         return Premise(
             separation.shared_storages(facts, self.node),
             leaves,
             separation.may_go(facts, self.node, self.accepted),
+            untold=listed and cut_off,
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:

@@ -13,6 +13,7 @@ from pvefleet.cluster.removal import quorate
 from pvefleet.cluster.standing_checks import cluster_conf, standing
 from pvefleet.cluster.verdict import MET, Verdict, lost, unmet
 from pvefleet.core.finding import Finding
+from pvefleet.core.node import LOCALLY
 from pvefleet.core.words import count
 from pvefleet.engine.procedure import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -60,7 +61,7 @@ def separation_findings(facts: ClusterFacts, name: str) -> Iterator[Finding]:
     yield from _nobody_elses(facts, node)
     if not last(facts, name):
         yield from _both_sides(node)
-        if standing(facts, name) in (Standing.AWAY, Standing.HALF_JOINED):
+        if standing(facts, name) in (Standing.AWAY, Standing.HALF_JOINED) and not cut_off(facts, name):
             yield STILL_LISTED.finding(name, f"the nodelist of {facts.cluster} has {name}")
     files = node.preflight.files.value.configured
     changed = [f"/etc/pve/{file} goes" for file in GONE if file in files]
@@ -158,7 +159,17 @@ def shared_storages(facts: ClusterFacts, name: str) -> tuple[str, ...]:
 
 def is_member(facts: ClusterFacts, name: str) -> bool:
     """Is the node a member of a cluster that others are in as well?"""
-    return standing(facts, name) is Standing.MEMBER and not last(facts, name)
+    return standing(facts, name) is Standing.MEMBER and not last(facts, name) and not cut_off(facts, name)
+
+
+def cut_off(facts: ClusterFacts, name: str) -> bool:
+    """Do we stand on the node, reach no other, and is it seen to have neither quorum nor a member beside it?"""
+    if [(one.name, one.via) for one in facts.seen] != [(name, LOCALLY)]:
+        return False
+    quorum = _node(facts, name).quorum
+    if quorum.value is None:
+        return quorum.kind is ProblemKind.FAILED
+    return not quorum.value.quorate and len(quorum.value.members) == 1
 
 
 def apart(facts: ClusterFacts, *, node: str) -> Verdict:

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
+from pvefleet.cluster.black_box import remembered
 from pvefleet.cluster.ha_view import ha_view
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.node_health import node_findings
@@ -113,7 +114,7 @@ def replication_report(
             rows = tuple(row for row in rows if row.guest in wanted)
     findings += _findings(facts, members, view, rows, rpo_seconds)
     return ReplicationReport(
-        **common(facts, findings),
+        **common(facts, (*findings, *remembered(facts))),
         summary=_summary(view, rows),
         jobs=tuple(row for row in rows if row.state is not JobState.OK) if problems else rows,
     )

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 def list_guests(fleet: Fleet, text: str) -> GuestListReport:
     """Return the guests that the selector *text* means; ``-H`` narrows them to its nodes."""
     selector = parse(text)
-    return guest_list(fleet.facts(Section.GUESTS, Section.GUEST_CONFIGS), selector, fleet.nodes_named)
+    facts = fleet.facts(Section.GUESTS, Section.GUEST_CONFIGS, Section.BLACK_BOX)
+    return guest_list(facts, selector, fleet.nodes_named)
 
 
 def list_snapshots(fleet: Fleet, text: str) -> SnapshotListReport:
@@ -45,7 +46,7 @@ def list_copies(fleet: Fleet, text: str, *, problems: bool) -> ReplicationReport
     from pvefleet.replication.checks import replication_report
 
     selector = parse(text)
-    facts = _facts(fleet, selector, Section.REPLICATION, Section.GUEST_CONFIGS, Section.HA)
+    facts = _facts(fleet, selector, Section.REPLICATION, Section.GUEST_CONFIGS, Section.HA, Section.BLACK_BOX)
     rpo_seconds = fleet.policy.rpo_seconds
     return replication_report(facts, selector, fleet.nodes_named, rpo_seconds=rpo_seconds, problems=problems)
 

@@ -45,7 +45,7 @@ def backup(fleet: Fleet, *, to: str, with_secrets: bool) -> BackupReport:
     if with_secrets and not to:
         raise UsageError("--with-secrets is about what --to fetches: the nodes' own backups always have them")
     place = typed_path(to).resolve() if to else None
-    if place is not None and place.is_relative_to(project_root()):
+    if place is not None and place.is_relative_to(project_root().resolve()):
         raise UsageError(f"{place} is inside the checkout", hint="a backup is nobody's to commit: name another folder")
     passphrase = _passphrase(fleet) if with_secrets else b""
     name = new_run(fleet)

@@ -33,7 +33,7 @@ def _check(fleet: Fleet, only: str, waivers: str) -> CheckReport:
     known = load_waivers(path, required=bool(waivers))
     codes = [one.strip() for one in only.split(",")] if only else []
     machines = (Section.REACH, Section.HEALTH, Section.CERTIFICATES, Section.RUNS, Section.NEXT_BOOT, Section.CEPH)
-    guests = (Section.GUESTS, Section.GUEST_CONFIGS, Section.HA, Section.REPLICATION)
+    guests = (Section.GUESTS, Section.GUEST_CONFIGS, Section.HA, Section.REPLICATION, Section.BLACK_BOX)
     # An older recording says nothing of the nodes' room and interfaces: its check is whole but for that.
     room = () if fleet.replay else (Section.ROOM, Section.PREFLIGHT)
     facts = fleet.facts(*machines, *guests, *room)

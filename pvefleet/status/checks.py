@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from pvefleet.cluster.black_box import agent_findings, remembered
 from pvefleet.cluster.config import agreed_version, running_version
 from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import Membership, Peer, in_no_cluster, membership
@@ -28,6 +29,7 @@ from pvefleet.cluster.status import (
 )
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.observation import ProblemKind
 from pvefleet.findings.ha import HA_DISARMED, HA_FAILOVER_UNDER_WAY, IN_MAINTENANCE, WATCHDOG_WITHOUT_QUORUM
 from pvefleet.findings.node import NODE_DOWN
 from pvefleet.findings.quorum import COROSYNC_NOT_RUNNING, COROSYNC_SILENT, EXPECTED_VOTES_SET_BY_HAND
@@ -67,7 +69,7 @@ def status_findings(facts: ClusterFacts, members: Membership, *, rpo_seconds: fl
         found += ha_findings(facts, members)
     if any(node.replication for node in facts.seen):
         found += replication_findings(facts, members, rpo_seconds=rpo_seconds)
-    found += kernel_findings(facts)
+    found += (*kernel_findings(facts), *agent_findings(facts), *remembered(facts))
     return _under_their_cause(found)
 
 
@@ -199,6 +201,8 @@ def _state(node: NodeFacts, members: Membership) -> NodeState:
         if members.seen_by(node.name):
             return NodeState.UNREACHED
         return NodeState.OFFLINE if members.partitions else NodeState.NOT_SEEN
+    if node.quorum.kind is ProblemKind.NOT_READ:
+        return NodeState.NOT_SEEN
     if node.quorum.value is None:
         return NodeState.NOT_CLUSTERED if in_no_cluster(node) else NodeState.NO_COROSYNC
     main = members.main

@@ -2,14 +2,27 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from functools import partial
+
 from pvefleet.cluster.status import StatusReport
 from pvefleet.facts.section import Section
+from pvefleet.fleet.fanout import beside
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.lost_disks import unsure
 from pvefleet.guests.snapshot_disks import view
 from pvefleet.status.checks import status_report
+from pvefleet.status.clusters_report import ClustersReport, clusters_report
 
-_SECTIONS = (Section.REACH, Section.RUNS, Section.GUESTS, Section.HA, Section.REPLICATION, Section.NEXT_BOOT)
+_SECTIONS = (
+    Section.REACH,
+    Section.RUNS,
+    Section.GUESTS,
+    Section.HA,
+    Section.REPLICATION,
+    Section.NEXT_BOOT,
+    Section.BLACK_BOX,
+)
 
 
 def cluster_status(fleet: Fleet) -> StatusReport:
@@ -19,3 +32,9 @@ def cluster_status(fleet: Fleet) -> StatusReport:
     if unsure(view(facts)):
         facts = fleet.facts(*_SECTIONS, Section.GUEST_CONFIGS)
     return status_report(facts, rpo_seconds=fleet.policy.rpo_seconds)
+
+
+def list_clusters(fleet: Fleet) -> ClustersReport:
+    """Return the report of ``cluster.list``; all clusters are read at the same time."""
+    statuses = [beside(partial(cluster_status, replace(one, waits=fleet.waits))) for one in fleet.clusters]
+    return clusters_report([status() for status in statuses])

@@ -6,10 +6,11 @@ import difflib
 from collections.abc import Callable
 from dataclasses import replace
 from functools import cache
+from importlib.util import find_spec
 from pathlib import Path
 
 from pvefleet.app.registry import view_of
-from pvefleet.core.errors import Refused
+from pvefleet.core.errors import Refused, UsageError
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.hosts_editing import Change
@@ -38,6 +39,8 @@ def discover(
     as_json: bool,
 ) -> DiscoveryReport:
     """Find the cluster of the node at *address* and write it down, once the operator agrees; then return its status."""
+    if find_spec("paramiko") is None:
+        raise UsageError("a node knows its cluster without a hosts.toml", hint="fab cluster.status")
     fleet = replace(fleet, passphrase=cache(_asker(fleet.environment)))
     file = read_hosts_file(hosts_toml_to_write(fleet.environment))
     if not plan:

@@ -7,7 +7,12 @@ every file in it.
 from __future__ import annotations
 
 import hashlib
+import os
 import secrets
+from importlib.util import find_spec
+
+from pvefleet.core.errors import UsageError
+from pvefleet.fleet.local import LocalNode
 
 _ROUNDS = 600_000
 DECRYPT = f"openssl enc -d -aes-256-cbc -pbkdf2 -iter {_ROUNDS} -md sha256"
@@ -16,7 +21,9 @@ DECRYPT = f"openssl enc -d -aes-256-cbc -pbkdf2 -iter {_ROUNDS} -md sha256"
 
 def encrypt(data: bytes, passphrase: bytes) -> bytes:
     """Return *data*, readable by :data:`DECRYPT` and the passphrase alone."""
-    # Comes with paramiko; a node that looks at itself needs none of this.
+    # It comes with paramiko: a node has neither.
+    if find_spec("cryptography") is None:
+        return by_openssl(data, passphrase)
     from cryptography.hazmat.primitives.ciphers import Cipher
     from cryptography.hazmat.primitives.ciphers.algorithms import AES256
     from cryptography.hazmat.primitives.ciphers.modes import CBC
@@ -26,3 +33,13 @@ def encrypt(data: bytes, passphrase: bytes) -> bytes:
     made = hashlib.pbkdf2_hmac("sha256", passphrase, salt, _ROUNDS, 48)
     padder, cipher = PKCS7(128).padder(), Cipher(AES256(made[:32]), CBC(made[32:])).encryptor()
     return b"Salted__" + salt + cipher.update(padder.update(data) + padder.finalize()) + cipher.finalize()
+
+
+def by_openssl(data: bytes, passphrase: bytes) -> bytes:
+    """Return the same, by the program."""
+    argv = (*(word for word in DECRYPT.split() if word != "-d"), "-pass", "env:PASSPHRASE")
+    here = LocalNode("this machine", {"PATH": "/usr/bin", "PASSPHRASE": os.fsdecode(passphrase)})
+    done = here.run(argv, timeout=120.0, stdin=data)
+    if done.exit:
+        raise UsageError(f"nothing was encrypted: {done.error_text.strip()}")
+    return done.stdout

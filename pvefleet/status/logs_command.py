@@ -85,6 +85,8 @@ def _ask(node: Node, query: Query, clock: Callable[[], float]) -> LogAnswer:
 
 def look(fleet: Fleet, asked: Query) -> LogsReport:
     """Read every target's journal once, or a recording of that, and return the merged messages."""
+    if fleet.offline is not None:
+        raise UsageError("neither a black box nor a backup holds journals", hint="the nodes do: fab cluster.logs")
     if fleet.replay is not None:
         seen = log_recording.load(fleet.replay, asked)
     else:

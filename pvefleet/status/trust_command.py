@@ -39,12 +39,12 @@ def judge(fleet: Fleet, inventory: Inventory, shown_at: str, key: HostKey, *, fi
         fingerprint: trust it if, and only if, it has this one; empty: the operator is asked.
         yes: trust it without asking.
     """
-    from pvefleet.fleet.ssh import hostkeys
+    from pvefleet.fleet.ssh import known_hosts
 
     def row(state: TrustState, note: str = "") -> TrustRow:
         return TrustRow(key.name, state, key.type, key.fingerprint, note)
 
-    known = hostkeys.known(inventory.known_hosts, key.name)
+    known = known_hosts.known(inventory.known_hosts, key.name)
     if any(one.base64 == key.base64 for one in known):
         return row(TrustState.KNOWN)
     if any(one.type == key.type for one in known):
@@ -56,24 +56,37 @@ def judge(fleet: Fleet, inventory: Inventory, shown_at: str, key: HostKey, *, fi
     if not (fingerprint or yes or _agrees(fleet, shown_at, key)):
         note = "" if fleet.environment.interactive else "no terminal to ask on: give --fingerprint, or --yes"
         return row(TrustState.DECLINED, note)
-    hostkeys.append(inventory.known_hosts, key)
+    known_hosts.append(inventory.known_hosts, key)
     return row(TrustState.ADDED)
 
 
 def _one(fleet: Fleet, inventory: Inventory, entry: NodeEntry | GatewayEntry, fingerprint: str, yes: bool) -> TrustRow:
+    try:
+        with fleet.waits.answers([entry.name]):
+            key = _shown(fleet, inventory, entry)
+    except NodeError as error:
+        return TrustRow(entry.name, TrustState.UNREACHABLE, "", "", error.message)
+    if isinstance(entry, NodeEntry) and entry.host_keys:
+        if f"{key.type} {key.base64}" in entry.host_keys:
+            return TrustRow(key.name, TrustState.KNOWN, key.type, key.fingerprint, "")
+        if not fingerprint:
+            note = "its cluster knows it by another key; if it was reinstalled, give the --fingerprint of its console"
+            return TrustRow(key.name, TrustState.CHANGED, key.type, key.fingerprint, note)
+    return judge(fleet, inventory, str(entry.endpoint), key, fingerprint=fingerprint, yes=yes)
+
+
+def _shown(fleet: Fleet, inventory: Inventory, entry: NodeEntry | GatewayEntry) -> HostKey:
+    seconds = fleet.policy.connect_seconds
+    if fleet.stands_on:
+        from pvefleet.fleet.ssh.system_login import scan
+
+        return scan(entry, seconds)
     from pvefleet.fleet.ssh import hostkeys
     from pvefleet.fleet.ssh.connect import shown_host_key
 
-    seconds = fleet.policy.connect_seconds
-    try:
-        with fleet.waits.answers([entry.name]):
-            if isinstance(entry, GatewayEntry):
-                key = hostkeys.fetch(entry, seconds=seconds)
-            else:
-                key = shown_host_key(entry, inventory, passphrase=fleet.passphrase, seconds=seconds)
-    except NodeError as error:
-        return TrustRow(entry.name, TrustState.UNREACHABLE, "", "", error.message)
-    return judge(fleet, inventory, str(entry.endpoint), key, fingerprint=fingerprint, yes=yes)
+    if isinstance(entry, GatewayEntry):
+        return hostkeys.fetch(entry, seconds=seconds)
+    return shown_host_key(entry, inventory, passphrase=fleet.passphrase, seconds=seconds)
 
 
 def _require_writable(known_hosts: Path) -> None:

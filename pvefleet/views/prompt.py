@@ -39,3 +39,8 @@ def ask_secret(question: str) -> str:
 def read_secret() -> str:
     """Return the next line of standard input, where nobody is there to be asked."""
     return sys.stdin.readline().rstrip("\r\n")
+
+
+def read_piped() -> str | None:
+    """Return all of standard input; None where that is a terminal, on which it would look like a hang."""
+    return None if sys.stdin.isatty() else sys.stdin.buffer.read().decode("utf-8-sig", "replace")

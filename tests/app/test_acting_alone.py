@@ -1,4 +1,4 @@
-"""One node that acts by itself: on its own guests, never on another node, and without a second pair of eyes."""
+"""One node that acts by itself: on its own guests, never on another node; and what its silence proves."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from pvefleet.app.change import ChangeOptions, change
 from pvefleet.app.runs import list_runs, resume_run
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.core.errors import NodeError, Refused, UnreachableReason
-from pvefleet.core.evidence import HERE, Level, Look, OperatorStatement, Sign
-from pvefleet.core.node import CommandResult
+from pvefleet.core.evidence import HERE, Level, Look, OperatorStatement, Proof, Sign
+from pvefleet.core.node import LOCALLY, CommandResult
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning, runs
 from pvefleet.evidence.checks import judge
@@ -33,7 +33,7 @@ from tests.support.world import World
 class Console(StageNode):
     """The node that somebody stands at, with its own corosync.conf."""
 
-    via: str = "local via pve01"
+    via: str = LOCALLY
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
         """Print that file, or do what any node does."""
@@ -118,30 +118,6 @@ def test_what_needs_the_others_is_refused(stage: SnapshotStage, tmp_path: Path) 
     assert stage.asked == []
 
 
-def test_silence_counts_once_however_it_looks(stage: SnapshotStage, tmp_path: Path) -> None:
-    """From the machine and from the node is one place: its cable may be out, and the others well."""
-    for name in ("pve02", "pve03"):
-        stage.world.kill(name)
-    fleet = alone(stage, tmp_path / "state")
-    facts = fleet.facts(Section.HA, Section.EVIDENCE)
-    lost = next(entry for entry in fleet.entries if entry.name == "pve02")
-    where = suspect(lost, facts)
-    silent = (Sign.SILENT, "no answer")
-    probed = {
-        name: Probed(tuple(Look(name, way, at, *silent) for place in places for way, at in place.paths))
-        for name, places in ((HERE, where.from_here), ("pve01", where.from_peers))
-    }
-    word = OperatorStatement("pve02 is off", "its cord is pulled")
-
-    proof = judge(evidence(lost, facts, Sighting(probed), word), Level.E3)
-
-    assert not proof.suffices
-    assert "it takes two vantage points" in proof.findings[0].message
-    # From a workstation that reaches pve01 the same looks are two.
-    seen = tuple(replace(node, via="192.0.2.1:22") for node in facts.nodes)
-    assert judge(evidence(lost, replace(facts, nodes=seen), Sighting(probed), word), Level.E3).suffices
-
-
 def test_a_node_without_a_cluster_is_by_itself(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", SnapshotWorld())
     World.newcomer(stage.world, "pve04")
@@ -150,3 +126,42 @@ def test_a_node_without_a_cluster_is_by_itself(tmp_path: Path) -> None:
     fleet = acting_alone(environment, Console(stage.process("console"), "pve04"), named=True)
 
     assert (fleet.cluster, [entry.name for entry in fleet.entries]) == ("", ["pve04"])
+
+
+def proven(stage: SnapshotStage, folder: Path, *, stated: bool = True, via: str = LOCALLY) -> Proof:
+    """What pve01 proves of pve02, of which it hears nothing."""
+    fleet = alone(stage, folder)
+    facts = fleet.facts(Section.HA, Section.EVIDENCE)
+    lost = next(entry for entry in fleet.entries if entry.name == "pve02")
+    where = suspect(lost, facts)
+    silent = (Sign.SILENT, "no answer")
+    probed = {
+        name: Probed(tuple(Look(name, way, at, *silent) for place in places for way, at in place.paths))
+        for name, places in ((HERE, where.from_here), ("pve01", where.from_peers))
+    }
+    word = OperatorStatement("pve02 is off", "its cord is pulled") if stated else None
+    facts = replace(facts, nodes=tuple(replace(node, via=via) for node in facts.nodes))
+    return judge(evidence(lost, facts, Sighting(probed), word), Level.E2)
+
+
+def test_silence_counts_once_while_another_member_could_be_asked(stage: SnapshotStage, tmp_path: Path) -> None:
+    """From the machine and from the node is one place; from a workstation the same looks are two."""
+    stage.world.kill("pve02")
+
+    proof = proven(stage, tmp_path)
+
+    assert not proof.suffices
+    assert "it takes two vantage points" in proof.findings[0].message
+    assert proven(stage, tmp_path, via="192.0.2.1:22").suffices
+
+
+def test_the_last_node_goes_by_the_operators_word_and_never_by_watchdogs(stage: SnapshotStage, tmp_path: Path) -> None:
+    """Its own cable may be out, and the others well."""
+    for name in ("pve02", "pve03"):
+        stage.world.kill(name)
+
+    unstated = proven(stage, tmp_path, stated=False)
+
+    assert not unstated.suffices
+    assert unstated.rungs[1].why == "pve01 may be the one that is cut off"
+    assert proven(stage, tmp_path).level is Level.E3

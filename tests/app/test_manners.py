@@ -20,7 +20,7 @@ WITHOUT_ARGUMENTS = {
     0: "emergency",
     1: """
         cluster.acme-plugin cluster.acme-register cluster.create cluster.discover cluster.qdevice-setup
-        completion explain node.power
+        completion explain node.power parse
         ha.add ha.add-group ha.add-rule ha.disable ha.enable ha.maintenance ha.migrate ha.recover ha.relocate
         ha.remove ha.remove-group ha.remove-rule ha.set ha.set-group ha.set-rule
         replication.apply replication.create replication.delete replication.disable replication.enable
@@ -37,12 +37,12 @@ WITHOUT_ARGUMENTS = {
     """,
     3: """
         ha.arm ha.disarm cluster.qdevice-remove cluster.renew-certs cluster.restart-corosync cluster.set-totem
-        cluster.shutdown cluster.start
+        cluster.shutdown cluster.start node.install node.uninstall
     """,
     11: """
         cluster.acme-status cluster.backup cluster.certs cluster.check cluster.compare cluster.corosync cluster.links
         cluster.logs cluster.nodes cluster.preflight cluster.qdevice-status cluster.status cluster.trust
-        guest.list ha.groups ha.rules ha.status
+        cluster.list node.record guest.list ha.groups ha.rules ha.status
         replication.list replication.log replication.status
         run.clean run.list run.resume run.show run.undo snapshot.list snapshot.orphans
     """,

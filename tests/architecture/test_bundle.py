@@ -12,6 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from parsers import guest_conf
+from pvefleet.agent import single_file
+from pvefleet.core.errors import UsageError
 from tests.support.package import ROOT
 
 pytestmark = pytest.mark.timeout(400)
@@ -36,13 +39,13 @@ def bundle(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def ran(
-    file: Path, *typed: str, python: str = f"{sys.base_prefix}/bin/python3", code: str = ""
+    file: Path, *typed: str, python: str = f"{sys.base_prefix}/bin/python3", code: str = "", stdin: str = ""
 ) -> tuple[int, str, str]:
     """Run it on a python3 that has its standard library alone; return exit code, standard output and error."""
     argv = [python, "-I", "-S", *(("-c", code) if code else (str(file),)), *typed]
     environment = {"PATH": "/usr/bin:/bin", "HOME": str(file.parent), "COLUMNS": "100"}
     done = subprocess.run(
-        argv, cwd=file.parent, env=environment, capture_output=True, text=True, timeout=60, check=False
+        argv, input=stdin, cwd=file.parent, env=environment, capture_output=True, text=True, timeout=60, check=False
     )
     return done.returncode, done.stdout, done.stderr
 
@@ -61,6 +64,7 @@ def test_it_holds_python_alone_and_nothing_for_ssh(bundle: Path) -> None:
     assert {name.partition("/")[0] for name in names} == {
         "__main__.py",
         "invoke",
+        "jc",
         "licenses",
         "platformdirs",
         "pvefleet",
@@ -131,3 +135,22 @@ def test_a_python_that_is_too_old_gets_one_line(bundle: Path) -> None:
 
     assert (code, out, err.count("\n")) == (2, "", 1)
     assert err.startswith("error: pvefleet needs Python 3.11 or newer, and this is 3.10")
+
+
+def test_half_of_it_says_so_and_is_put_on_no_node(bundle: Path, tmp_path: Path) -> None:
+    half = tmp_path / "pvefleet.pyz"
+    half.write_bytes(bundle.read_bytes()[:1_000_000])
+
+    assert "This file is cut off" in ran(half, "cluster.status")[2]
+    with pytest.raises(UsageError, match="not all of it"):
+        single_file.read(half)
+    assert single_file.read(bundle) == bundle.read_bytes()
+
+
+def test_scripts_get_the_parsers(bundle: Path) -> None:
+    text = "memory: 512\nname: web\n"
+    code, out, err = ran(bundle, "parse", "guest_conf", stdin=text)
+    assert (code, json.loads(out), err) == (0, guest_conf.parse(text), "")
+
+    assert ran(bundle, "parse", "corosync_conf", stdin="totem {\n")[:2] == (13, "")
+    assert "did you mean guest_conf?" in ran(bundle, "parse", "guestconf")[2]

@@ -28,7 +28,8 @@ ROOMS = (
         "ha",
         "guests",
     ),
-    *("replication", "snapshots", "corosync", "failover", "drain", "certificates", "status", "joining", "wizards"),
+    *("replication", "snapshots", "corosync", "failover", "drain", "certificates", "status", "joining"),
+    *("agent", "wizards"),
 )
 PACKAGES = ("fabfile", "lab", "parsers", "pvefleet", *(f"pvefleet.{room}" for room in ROOMS))
 
@@ -66,7 +67,8 @@ FORBIDDEN = [
     ("pvefleet.failover", "pvefleet.fleet.ssh"),
     ("pvefleet.certificates", "pvefleet.status"),
     ("pvefleet.status", "pvefleet.joining"),
-    ("pvefleet.joining", "pvefleet.wizards"),
+    ("pvefleet.joining", "pvefleet.agent"),
+    ("pvefleet.agent", "pvefleet.wizards"),
     ("fabfile", "lab"),
     ("fabfile", "parsers"),
     ("fabfile", "pvefleet.fleet.ssh"),

@@ -97,7 +97,7 @@ PURE = (
     "parsers",
     *("pvefleet.cluster", "pvefleet.findings", "pvefleet.ha", "pvefleet.guests", "pvefleet.replication"),
     *("pvefleet.snapshots", "pvefleet.corosync", "pvefleet.failover", "pvefleet.certificates", "pvefleet.status"),
-    *("pvefleet.joining", "pvefleet.evidence", "pvefleet.wizards"),
+    *("pvefleet.joining", "pvefleet.evidence", "pvefleet.wizards", "pvefleet.drain", "pvefleet.agent"),
 )
 """They judge, and touch nothing of the world: neither files nor clocks, processes or the terminal."""
 TOUCHING = ("command", VIEW, "program")
@@ -105,6 +105,7 @@ TOUCHING = ("command", VIEW, "program")
 NAMED = frozenset(
     {
         *("pvefleet.evidence.bmc", "pvefleet.evidence.liveness_monitor", "pvefleet.evidence.watch"),
+        *("pvefleet.agent.black_box_on_node", "pvefleet.agent.single_file"),
         *("pvefleet.status.encryption", "pvefleet.status.log_recording"),
     }
 )

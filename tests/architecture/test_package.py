@@ -63,7 +63,7 @@ def test_whoever_installs_it_gets_one_package(made: Path) -> None:
 
     assert {name.partition("/")[0] for name in names} == {"pvefleet", f"pvefleet-{made.name.split('-')[1]}.dist-info"}
     beside = {name.split("/")[2] for name in names if name.startswith("pvefleet/_beside/")}
-    assert beside == {"fabfile", "lab", "parsers", "schemas", "tests"}
+    assert beside == {"fabfile", "lab", "parsers", "schemas", "setup", "tests"}
     assert {name.split("/")[3] for name in names if name.startswith("pvefleet/_beside/tests/")} == {"acceptance"}
 
 
@@ -190,3 +190,8 @@ def test_translations_are_found_by_the_texts_as_they_are_there(made: Path) -> No
 
     assert french.gettext("See who is away: pvefleet cluster.status") == "Voir qui manque : pvefleet cluster.status"
     assert french.gettext("warning") == "avertissement"
+
+
+def test_pip_refuses_it_for_an_older_python_in_a_line(made: Path, tmp_path: Path) -> None:
+    with pytest.raises(AssertionError, match=r"requires a different Python: 3.10.0 not in '>=3.11'"):
+        pip("download", "--no-index", "--no-deps", "--python-version", "3.10", "--dest", tmp_path, made)

@@ -18,7 +18,7 @@ NOBODY = 65534
 
 PLAIN_TOOLS = ("bash", "cat", "cp", "dirname", "head", "mkdir", "mktemp", "rm", "sha256sum", "sort", "touch")
 DISTRIBUTIONS_OWN = "python3-of-the-distribution"
-LAB_TOOLS = ("mmdebstrap", "newuidmap", "nsenter", "unshare")
+LAB_TOOLS = ("mmdebstrap", "newuidmap", "nsenter", "ssh", "unshare")
 
 
 @dataclass(frozen=True, slots=True)
@@ -178,7 +178,7 @@ def test_without_a_usable_python_an_ordinary_user_reads_one_line(
 
 
 def test_without_the_labs_programs_an_ordinary_user_still_gets_the_tool(machine: Machine) -> None:
-    machine.has("unshare", "nsenter")
+    machine.has("ssh", "unshare", "nsenter")
     machine.python("3.11.2")
     done = machine.setup(root=False)
     assert done.returncode == 0
@@ -189,7 +189,7 @@ def test_without_the_labs_programs_an_ordinary_user_still_gets_the_tool(machine:
 
 
 def test_root_gets_what_is_missing_installed(machine: Machine) -> None:
-    machine.has("unshare", "nsenter")
+    machine.has("ssh", "unshare", "nsenter")
     machine.python("3.11.2")
     machine.stub("apt-get", f'echo "apt-get $*" >>"{machine.folder}/log"')
     done = machine.setup(root=True)
@@ -200,7 +200,7 @@ def test_root_gets_what_is_missing_installed(machine: Machine) -> None:
 
 
 def test_stale_package_lists_are_fetched_anew(machine: Machine) -> None:
-    machine.has("unshare", "nsenter", "newuidmap")
+    machine.has("ssh", "unshare", "nsenter", "newuidmap")
     machine.python("3.11.2")
     fresh = machine.folder / "fresh"
     machine.stub("apt-get", f'echo "$1" >>"{machine.folder}/log"; [ "$1" = update ] && touch {fresh}; [ -e {fresh} ]')
@@ -209,7 +209,7 @@ def test_stale_package_lists_are_fetched_anew(machine: Machine) -> None:
 
 
 def test_root_sees_why_a_package_could_not_be_installed(machine: Machine) -> None:
-    machine.has("unshare", "nsenter", "newuidmap")
+    machine.has("ssh", "unshare", "nsenter", "newuidmap")
     machine.python("3.11.2")
     machine.stub("apt-get", "echo E: the disk is full; exit 100")
     failed = machine.setup(root=True)

@@ -6,7 +6,7 @@ What only changes raise (refusals of procedures, of edits of corosync.conf, of e
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import pytest
@@ -18,6 +18,8 @@ from pvefleet.drain.move_guest import MigrateGuest
 from pvefleet.drain.reboot_nodes import Reboot, UpdateAndReboot
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.drain.shutdown_node import Shutdown
+from pvefleet.facts.cluster import assemble
+from pvefleet.facts.observation import NOT_KEPT
 from pvefleet.facts.section import Section
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.guests.guest_list import guest_list
@@ -60,6 +62,14 @@ class CoverWorld(ReplicationWorld, HaWorld):
 
 def of_status(world: World) -> Sequence[Finding]:
     return status_report(world.facts()).findings
+
+
+def of_a_file(world: World) -> Sequence[Finding]:
+    """Of one that lacks some sources."""
+    (node, *others), lacks = (look := world.look()).outcomes, getattr(world, "not_kept", ())
+    kept = {name: one for name, one in node.value.answers.by_name.items() if name not in lacks}
+    reading = replace(node.value, answers=replace(node.value.answers, by_name=kept, missing=NOT_KEPT))
+    return status_report(assemble(replace(look, outcomes=(replace(node, value=reading), *others)))).findings
 
 
 def of_runs(world: World) -> Sequence[Finding]:
@@ -721,6 +731,7 @@ CASES = (
     Case("DRN-E-0007", of_move, two_under_ha, among_guests("negative")),
     Case("DRN-W-0008", of_move, inhabited, lambda world: world.node_affinity("home", "vm:103", "pve02", strict=True)),
     Case("DRN-W-0009", of_move, inhabited, lambda w: w.vm(103, "pve02", "hostpci0: 01:00.0\n", status="running")),
+    Case("OUT-W-0003", of_a_file, three, lambda world: setattr(world, "not_kept", ("members",))),
     Case("CEP-E-0001", of_reboot, with_ceph, lambda world: setattr(world.ceph, "min_size", 3)),
     Case("CEP-W-0002", of_reboot, with_ceph, noout_left),
     Case("RBT-I-0001", of_next_boot, three, says("next-boot", "running 6.8.12-9-pve\ninstalled 6.14.8-2-pve\n")),

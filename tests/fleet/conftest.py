@@ -13,6 +13,7 @@ from pvefleet.core.inventory import ClusterEntry, Endpoint, GatewayEntry, Invent
 from pvefleet.core.node import close_all
 from pvefleet.fleet.ssh.connect import ssh_nodes
 from pvefleet.fleet.ssh.node import SshNode
+from pvefleet.fleet.ssh.system_node import SystemSshNode
 from tests.fleet.ssh_server import Behaviour, SshServer
 
 HOST_KEYS = {name: paramiko.ECDSAKey.generate() for name in ("pve01", "pve02", "pve03", "bastion", "stranger")}
@@ -23,6 +24,7 @@ class Site:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
+        self.by_system_ssh = False
         self.identity = folder / "id"
         self.known_hosts = folder / "known_hosts"
         self.servers: list[SshServer] = []
@@ -60,7 +62,11 @@ class Site:
         clusters = (ClusterEntry("lab", True, entries, policy),)
         inventory = Inventory(self.folder / "hosts.toml", clusters, (), gateways, self.known_hosts)
         options.setdefault("passphrase", lambda _path: None)
-        nodes = ssh_nodes(entries, inventory, **options)  # type: ignore[arg-type]
+        if self.by_system_ssh:
+            sudo = bool(options.get("sudo", True))
+            nodes = tuple(SystemSshNode(entry, inventory, seconds, sudo=sudo) for entry in entries)
+        else:
+            nodes = ssh_nodes(entries, inventory, **options)  # type: ignore[arg-type]
         self.nodes.extend(nodes)
         return nodes
 

@@ -13,10 +13,18 @@ import pytest
 
 import fabfile
 from pvefleet.core.errors import NodeError, OutcomeUnknown, TimedOut, Unreachable, UnreachableReason
+from pvefleet.core.inventory import Endpoint, GatewayEntry
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.fleet.ssh.runner import Feeder
-from tests.fleet.conftest import Site
+from tests.fleet.conftest import HOST_KEYS, Site
 from tests.fleet.ssh_server import Session, run_here
+
+
+@pytest.fixture(params=["paramiko", "ssh"])
+def site(site: Site, request: pytest.FixtureRequest) -> Site:
+    """Both transports are held to the same."""
+    site.by_system_ssh = request.param == "ssh"
+    return site
 
 
 def sh(node: Node, script: str, *, timeout: float = 10, stdin: bytes = b"") -> CommandResult:
@@ -262,11 +270,22 @@ class TestNoChannel:
         assert error.reason is UnreachableReason.NO_SESSION
         assert "opens no command channel" in error.message
 
+    @pytest.mark.parametrize("site", ["paramiko"], indirect=True)
     def test_no_commands_allowed(self, site: Site) -> None:
         error, _ = failure(Unreachable, site.node(site.server(command=None)), "x")
         assert isinstance(error, Unreachable)
         assert error.reason is UnreachableReason.NO_SESSION
 
+    @pytest.mark.parametrize("site", ["ssh"], indirect=True)
+    def test_where_ssh_does_not_tell_whether_it_was_run_the_outcome_is_unknown(self, site: Site) -> None:
+        failure(OutcomeUnknown, site.node(site.server(command=None)), "x")
+        server = site.server()
+        node = site.node(server)
+        sh(node, ":")
+        server.behaviour.session = "hang"
+        assert failure(OutcomeUnknown, node, "touch x", timeout=0.2)[1] < 6
+
+    @pytest.mark.parametrize("site", ["paramiko"], indirect=True)
     def test_frozen_between_commands(self, site: Site) -> None:
         server = site.server()
         node = site.node(server, seconds=1)
@@ -276,6 +295,7 @@ class TestNoChannel:
         assert error.message == "pve01 does not answer any more: sh was not run"
         assert took < 2.2
 
+    @pytest.mark.parametrize("site", ["paramiko"], indirect=True)
     def test_what_was_given_up_on_is_not_run_later(self, site: Site) -> None:
         lines: list[str] = []
         server = site.server()
@@ -291,3 +311,49 @@ class TestNoChannel:
         feeder.join(10)
         assert not feeder.is_alive()
         assert lines == []
+
+
+class TestLogins:
+    @pytest.mark.parametrize(
+        ("name", "how", "reason"),
+        [
+            ("stranger", {}, UnreachableReason.HOST_KEY_CHANGED),
+            ("pve01", {"login": "reject"}, UnreachableReason.AUTH_REJECTED),
+            ("pve01", {"login": "hang"}, UnreachableReason.AUTH_TIMEOUT),
+            ("pve01", {"greeting": "silent"}, UnreachableReason.NO_BANNER),
+            ("pve01", {"greeting": "close"}, UnreachableReason.CLOSED),
+        ],
+    )
+    def test_why_one_fails(self, site: Site, name: str, how: dict[str, str], reason: UnreachableReason) -> None:
+        server = site.server(name, **how)
+        error, _ = failure(Unreachable, site.node(server, seconds=2), "x")
+        assert (error.reason, server.logins) == (reason, 0), error.message
+
+    def test_none_where_no_host_key_is_known(self, site: Site) -> None:
+        error, _ = failure(Unreachable, site.node(site.server("stranger"), "stranger"), "x")
+        assert error.reason is UnreachableReason.HOST_KEY_UNKNOWN
+
+    def test_a_refusal_is_told_from_silence(self, site: Site) -> None:
+        (node,) = site.connect(site.entry("pve01", Endpoint("127.0.0.1", 1)))
+        assert failure(Unreachable, node, "x")[0].reason is UnreachableReason.REFUSED
+
+    def test_the_next_address_is_tried(self, site: Site) -> None:
+        silent, server = site.server(greeting="silent"), site.server()
+        (node,) = site.connect(site.entry("pve01", silent.endpoint, server.endpoint))
+        assert (sh(node, ":").exit, node.via) == (0, str(server.endpoint))
+
+    def test_through_a_gateway(self, site: Site) -> None:
+        inner = Endpoint("127.0.0.9", 22)
+        bastion = site.server("bastion", forwards={(inner.host, inner.port): site.server().endpoint})
+        gateway = GatewayEntry("bastion", bastion.endpoint, "root", site.identity)
+        (node,) = site.connect(site.entry("pve01", inner, gateway="bastion"), gateways=(gateway,))
+        assert (sh(node, ":").exit, node.via) == (0, "127.0.0.9:22 via bastion")
+
+    @pytest.mark.parametrize("site", ["ssh"], indirect=True)
+    def test_by_the_host_keys_that_a_cluster_knows(self, site: Site) -> None:
+        keys = tuple(f"{key.get_name()} {key.get_base64()}" for key in (HOST_KEYS["pve02"], HOST_KEYS["stranger"]))
+        entry = site.entry("stranger", site.server("stranger").endpoint)
+        wrong, right = site.connect(replace(entry, host_keys=keys[:1]), replace(entry, host_keys=keys))
+
+        assert failure(Unreachable, wrong, "x")[0].reason is UnreachableReason.HOST_KEY_CHANGED
+        assert sh(right, ":").exit == 0

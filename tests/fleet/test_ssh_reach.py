@@ -13,9 +13,9 @@ import pytest
 
 from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.inventory import Endpoint, GatewayEntry, Inventory
+from pvefleet.fleet.addresses import inner_addresses, outer_addresses
 from pvefleet.fleet.ssh.connect import shown_host_key
 from pvefleet.fleet.ssh.node import SshNode
-from pvefleet.fleet.ssh.reach import inner_addresses, outer_addresses
 from tests.fleet.conftest import HOST_KEYS, Site
 
 Reason = UnreachableReason

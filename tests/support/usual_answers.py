@@ -59,6 +59,9 @@ class UsualAnswers:
     def _guest_tasks(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "", ""
 
+    def _agent(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, "", ""
+
     def _next_boot(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "running 6.14.8-2-pve\ninstalled 6.14.8-2-pve\ninstalled 6.8.12-9-pve\n", ""
 

@@ -8,7 +8,14 @@ from pathlib import Path
 
 import pytest
 
+from lab.client import Lab
+from lab.launch import free_block
+from lab.rootfs import cache_dir
+from tests.support.labs import end
 from tests.support.package import ROOT, empty_environment, pip, wheel
+from tests.system.test_discover import newcomer
+
+__all__ = ["newcomer"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
@@ -23,14 +30,18 @@ def python(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def ran(python: Path, inventory: Path, *argv: str) -> subprocess.CompletedProcess[str]:
     """Run ``pvefleet`` beside an inventory, without a variable that says where anything is."""
-    environment = {"PATH": "/usr/bin:/bin", "HOME": str(inventory.parent)}
+    environment = {
+        "PATH": f"{inventory.parent}/bin:/usr/bin:/bin",
+        "HOME": str(inventory.parent),
+        "PVEFLEET_LAB_CACHE": str(cache_dir()),
+    }
     return subprocess.run(
         [python.with_name("pvefleet"), *argv],
         cwd=inventory.parent,
         env=environment,
         capture_output=True,
         text=True,
-        timeout=100,
+        timeout=300,
         check=False,
     )
 
@@ -58,3 +69,36 @@ def test_the_acceptance_suite_is_there_and_asks_for_its_library(python: Path, in
     suite = ran(python, inventory, "cluster.preflight", "--with-testinfra", "--json")
     assert (suite.returncode, suite.stderr) == (0, "")
     assert {test["outcome"] for test in json.loads(suite.stdout)["suite"]} == {"passed", "skipped"}
+
+
+@pytest.mark.usefixtures("newcomer")
+def test_a_newcomer_discovers_the_cluster_and_puts_the_agent_on_it(python: Path, lab: Lab, tmp_path: Path) -> None:
+    def typed(*argv: str) -> str:
+        done = ran(python, tmp_path / "none", *argv)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    typed("cluster.discover", "pve01", "--yes")
+    assert (tmp_path / ".config/pvefleet/hosts.toml").exists()
+    assert typed("cluster.list", "-o", "name") == "lab\n"
+    typed("node.install", "pve01", "--yes")
+    assert lab.exec("pve01", ["pvefleet", "cluster.status"], timeout=60)[0] == 0
+    typed("node.uninstall", "--yes")
+
+
+def test_with_its_extra_it_has_the_demo_and_the_lab(python: Path, tmp_path: Path) -> None:
+    end()
+    home = tmp_path / "none"
+    without = ran(python, home, "demo")
+    assert (without.returncode, without.stderr.count("\n"), "[lab]" in without.stderr) == (3, 1, True)
+
+    pip("--python", python, "install", "pvefleet[lab]")
+    told = ran(python, home, "demo")
+    assert told.returncode == 0, told.stdout[-2000:] + told.stderr
+    assert "$ pvefleet guest.failover" in told.stdout
+    assert [path.name for path in tmp_path.iterdir()] == [".local"]
+
+    try:
+        assert ran(python, home, "lab.up", "--guests", "0", "--block", str(free_block(131))).returncode == 0
+    finally:
+        assert ran(python, home, "lab.down").returncode == 0

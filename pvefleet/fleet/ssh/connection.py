@@ -13,7 +13,8 @@ from paramiko import Channel, MissingHostKeyPolicy, PKey, RejectPolicy, SSHClien
 from paramiko.ssh_exception import SSHException
 
 from pvefleet.core.inventory import Endpoint
-from pvefleet.fleet.ssh.dial import Deadline, Progress, Stage, hang_up, tune
+from pvefleet.fleet.ssh.dial import Deadline, Progress, hang_up, tune
+from pvefleet.fleet.ssh.failures import Stage
 from pvefleet.fleet.ssh.identity import Identity
 from pvefleet.fleet.ssh.known_hosts import HostKey, KnownHosts
 from pvefleet.fleet.ssh.runner import NodeRunner

@@ -6,21 +6,11 @@ import socket
 import time
 from contextlib import suppress
 from dataclasses import dataclass
-from enum import IntEnum
 
 from paramiko import Channel, Transport
 
 from pvefleet.core.inventory import Endpoint
-
-
-class Stage(IntEnum):
-    """How far an attempt to log in has come; the further, the more its failure says about the node."""
-
-    RESOLVING = 0
-    GATEWAY = 1
-    CONNECTING = 2
-    GREETING = 3
-    LOGIN = 4
+from pvefleet.fleet.ssh.failures import Stage
 
 
 @dataclass(slots=True)

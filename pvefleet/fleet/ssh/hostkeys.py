@@ -7,9 +7,11 @@ import socket
 from paramiko import Channel, Transport
 
 from pvefleet.core.inventory import Endpoint, GatewayEntry, NodeEntry
-from pvefleet.fleet.ssh.dial import Deadline, Progress, Stage, hang_up, tune
+from pvefleet.fleet.addresses import outer_addresses
+from pvefleet.fleet.ssh.dial import Deadline, Progress, hang_up, tune
+from pvefleet.fleet.ssh.failures import Stage
 from pvefleet.fleet.ssh.known_hosts import HostKey, HostKeysError, append, known, read
-from pvefleet.fleet.ssh.reach import Route, outer_addresses, race
+from pvefleet.fleet.ssh.reach import Route, race
 
 __all__ = ["HostKey", "HostKeysError", "append", "fetch", "known", "read", "seek"]
 

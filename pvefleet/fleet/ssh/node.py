@@ -9,24 +9,19 @@ from pathlib import PurePosixPath
 
 from paramiko.ssh_exception import SSHException
 
-from pvefleet.core.errors import NodeError, TimedOut
+from pvefleet.core.errors import NodeError
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.node import CommandResult
 from pvefleet.fleet.ssh.connection import ConnectionDroppedError, NodeConnection
-from pvefleet.fleet.ssh.dial import Deadline, Stage
-from pvefleet.fleet.ssh.errors import OVERRUN, run_failure, unreachable
+from pvefleet.fleet.ssh.dial import Deadline
+from pvefleet.fleet.ssh.errors import run_failure
+from pvefleet.fleet.ssh.failures import OVERRUN, Stage, Unanswered, unreachable
 from pvefleet.fleet.ssh.identity import Identity, KeyFileError
 from pvefleet.fleet.ssh.known_hosts import KnownHosts
 from pvefleet.fleet.ssh.reach import Route, log_in
 from pvefleet.fleet.ssh.routes import RouteFinder
 from pvefleet.fleet.ssh.runner import NotRunError, OverdueError
-from pvefleet.fleet.ssh.wire import SUDO, Request, request
-
-_SESSIONS = 8
-"""Commands at the same time over one connection; sshd's MaxSessions is 10."""
-
-_BECOMES_ROOT = ("/bin/sh", "-c", f'[ "$(id -u)" != 0 ] && {" ".join(SUDO)} true')
-_SUDO_SECONDS = 5.0
+from pvefleet.fleet.ssh.wire import BECOMES_ROOT, SESSIONS, SUDO_SECONDS, Request, request
 
 
 class SshNode:
@@ -62,7 +57,7 @@ class SshNode:
         self._finder = finder
         self._seconds = connect_seconds
         self._opening = threading.Lock()
-        self._sessions = threading.BoundedSemaphore(_SESSIONS)
+        self._sessions = threading.BoundedSemaphore(SESSIONS)
         self._connection: NodeConnection | None = None
         self._ended = 0
         self._failure: NodeError | None = None
@@ -103,7 +98,7 @@ class SshNode:
             raise run_failure(self.name, program, error, seconds=timeout, dropped=True) from error
         prepared = request(argv, timeout, sudo=self._by_sudo)
         if not self._sessions.acquire(timeout=self._seconds):
-            busy = NotRunError(f"{_SESSIONS} commands are under way already", refused=True)
+            busy = NotRunError(f"{SESSIONS} commands are under way already", refused=True)
             raise run_failure(self.name, program, busy, seconds=timeout, dropped=False)
         try:
             answer = _answer(connection, prepared, stdin)
@@ -112,8 +107,7 @@ class SshNode:
         finally:
             self._sessions.release()
         if answer is None:
-            text = f"{program} on {self.name} did not end within {timeout:g} s and was stopped"
-            raise TimedOut(self.name, text, seconds=timeout)
+            raise Unanswered(self.name, program, timeout).stopped()
         return answer
 
     def close(self) -> None:
@@ -173,10 +167,10 @@ class SshNode:
     def _becomes_root(self, connection: NodeConnection) -> bool:
         """May this login, which is not root's, become root without a password? Where not, it works as who it is."""
         try:
-            answer = _answer(connection, request(_BECOMES_ROOT, _SUDO_SECONDS), b"")
+            answer = _answer(connection, request(BECOMES_ROOT, SUDO_SECONDS), b"")
         except (SSHException, OSError, EOFError) as error:
             connection.close()
-            raise run_failure(self.name, "sudo", error, seconds=_SUDO_SECONDS, dropped=True) from error
+            raise run_failure(self.name, "sudo", error, seconds=SUDO_SECONDS, dropped=True) from error
         return answer is not None and answer.exit == 0
 
     def _detours(self) -> tuple[Route, ...] | None:

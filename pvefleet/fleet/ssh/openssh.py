@@ -8,19 +8,21 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from pvefleet.core.inventory import Endpoint, GatewayEntry, Inventory, NodeEntry
-from pvefleet.fleet.addresses import parse_endpoint
-
-_SSH_PORT = 22
+from pvefleet.fleet.addresses import SSH_PORT, parse_endpoint
 
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """One machine on the way. Its host key is pinned under *name*; without an *identity* the agent is used."""
+    """One machine on the way. Its host key is pinned under *name*, or is one of *host_keys*.
+
+    Without an *identity* the agent and ssh's usual files are used.
+    """
 
     name: str
     endpoint: Endpoint
     user: str
     identity: Path | None
+    host_keys: tuple[str, ...] = ()
 
 
 def stops(name: str, inventory: Inventory, vias: Mapping[str, str]) -> tuple[Stop, ...]:
@@ -31,14 +33,27 @@ def stops(name: str, inventory: Inventory, vias: Mapping[str, str]) -> tuple[Sto
     machines: tuple[NodeEntry | GatewayEntry, ...] = (*inventory.nodes, *inventory.gateways)
     entry = next(one for one in machines if one.name == name)
     place, _, before = vias.get(name, "").partition(" via ")
-    endpoint = parse_endpoint(place, _SSH_PORT) if place else entry.endpoint
-    last = Stop(name, endpoint, entry.user, entry.identity)
+    endpoint = parse_endpoint(place, SSH_PORT) if place else entry.endpoint
+    last = Stop(name, endpoint, entry.user, entry.identity, entry.host_keys if isinstance(entry, NodeEntry) else ())
     return (*stops(before, inventory, vias), last) if before else (last,)
 
 
 def ssh_argv(way: Sequence[Stop], known_hosts: Path, command: str = "") -> tuple[str, ...]:
     """Return what opens a shell at the end of *way*, or runs *command* there by the shell of whoever logs in."""
     return (*_to(way, known_hosts), *([command] if command else []))
+
+
+def master_argv(way: Sequence[Stop], known_hosts: Path, socket: Path) -> tuple[str, ...]:
+    """Return what logs in, says how far it has come, and then lets commands through that come to *socket*."""
+    options = ("BatchMode=yes", "ServerAliveInterval=5", "ServerAliveCountMax=3", "UpdateHostKeys=no")
+    settings = [word for option in options for word in ("-o", option)]
+    return _to(way, known_hosts, "-v", "-N", "-M", "-S", _literal(str(socket)), *settings)
+
+
+def through_argv(socket: Path, line: str, *more: str) -> tuple[str, ...]:
+    """Return what runs *line* through a master. Without that one it fails: it has no way of its own."""
+    options = ("-F", "none", "-T", "-S", _literal(str(socket)), "-o", "ProxyCommand=false", *more)
+    return ("ssh", *options, "--", "master", line)
 
 
 def _to(way: Sequence[Stop], known_hosts: Path, *more: str) -> tuple[str, ...]:
@@ -53,6 +68,9 @@ def _to(way: Sequence[Stop], known_hosts: Path, *more: str) -> tuple[str, ...]:
     }
     if last.identity:
         options |= {"IdentityFile": _quoted(last.identity), "IdentitiesOnly": "yes"}
+    if last.host_keys:
+        lines = " ".join(f'"{last.name} {key}"' for key in last.host_keys)
+        options["KnownHostsCommand"] = _literal(f"/usr/bin/printf %s\\n {lines}")
     if before:
         options["ProxyCommand"] = _literal(shlex.join(_to(before, known_hosts, "-W", str(last.endpoint))))
     settings = [word for name, value in options.items() for word in ("-o", f"{name}={value}")]

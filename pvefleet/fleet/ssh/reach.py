@@ -21,8 +21,9 @@ from paramiko import Channel, Transport
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.inventory import Endpoint, GatewayEntry, NodeEntry
 from pvefleet.fleet.ssh.connection import NodeConnection
-from pvefleet.fleet.ssh.dial import Deadline, Progress, Stage, dial, hang_up
-from pvefleet.fleet.ssh.errors import FINAL, OVERRUN, Failure, key_unknown, login_failure, unreachable
+from pvefleet.fleet.ssh.dial import Deadline, Progress, dial, hang_up
+from pvefleet.fleet.ssh.errors import login_failure
+from pvefleet.fleet.ssh.failures import FINAL, OVERRUN, Failure, Stage, key_unknown, unreachable
 from pvefleet.fleet.ssh.identity import Identity, KeyFileError
 from pvefleet.fleet.ssh.known_hosts import KnownHosts
 
@@ -38,7 +39,6 @@ _PARTS = 3.5
 """Into so many parts the time is divided, each of them the most that such an address has."""
 
 _TICK = 0.1
-_SSH_PORT = 22
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,27 +60,6 @@ class Route:
 
 Work = Callable[[socket.socket | Channel, Endpoint, Progress], T]
 """What to do with a stream to the sshd: log in, or only look at the host key. Closes the stream itself if it fails."""
-
-
-def outer_addresses(entry: NodeEntry) -> tuple[Endpoint, ...]:
-    """Return the addresses at which *entry* may be reached from here, in the order to try them.
-
-    The link addresses come last, unless a loopback address leads to the node: then a forwarder stands in front of it,
-    and what a link address means on this side of it is anybody's guess.
-    """
-    stated = (entry.endpoint, *entry.alternatives)
-    if entry.endpoint.is_loopback:
-        return stated
-    links = tuple(Endpoint(address, entry.endpoint.port) for _, address in entry.links)
-    return tuple(dict.fromkeys((*stated, *links)))
-
-
-def inner_addresses(entry: NodeEntry) -> tuple[Endpoint, ...]:
-    """Return the addresses at which another node of the cluster may reach *entry*: its links first."""
-    port = _SSH_PORT if entry.endpoint.is_loopback else entry.endpoint.port
-    links = tuple(Endpoint(address, port) for _, address in entry.links)
-    stated = tuple(place for place in (entry.endpoint, *entry.alternatives) if not place.is_loopback)
-    return tuple(dict.fromkeys((*links, *stated)))
 
 
 def log_in(

@@ -10,11 +10,12 @@ from typing import TYPE_CHECKING
 from paramiko import Transport
 
 from pvefleet.core.inventory import GatewayEntry, NodeEntry
+from pvefleet.fleet.addresses import inner_addresses, outer_addresses
 from pvefleet.fleet.ssh.connection import ConnectionDroppedError, NodeConnection
 from pvefleet.fleet.ssh.dial import Deadline
 from pvefleet.fleet.ssh.identity import Identity, KeyFileError
 from pvefleet.fleet.ssh.known_hosts import KnownHosts
-from pvefleet.fleet.ssh.reach import Route, inner_addresses, log_in, outer_addresses
+from pvefleet.fleet.ssh.reach import Route, log_in
 
 if TYPE_CHECKING:
     from pvefleet.fleet.ssh.node import SshNode

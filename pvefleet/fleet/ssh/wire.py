@@ -17,6 +17,9 @@ from pvefleet.core.node import CommandResult
 KILL_AFTER = 2.0
 """Seconds from SIGTERM to SIGKILL on the node."""
 
+SESSIONS = 8
+"""Commands at the same time over one connection; sshd's MaxSessions is 10."""
+
 _STOPPED = (124, 137)
 _SHORTEST = 0.001
 """`timeout 0` would mean no limit at all."""
@@ -37,6 +40,8 @@ remarks ("Killed") are not the command's and go nowhere."""
 
 SUDO = ("sudo", "-n", "-H", "--")
 """It asks nothing: where a password is wanted it fails."""
+BECOMES_ROOT = ("/bin/sh", "-c", f'[ "$(id -u)" != 0 ] && {" ".join(SUDO)} true')
+SUDO_SECONDS = 5.0
 
 
 @dataclass(frozen=True, slots=True)

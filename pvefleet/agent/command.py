@@ -1,0 +1,139 @@
+"""``node.install`` and ``node.uninstall``: look, plan, ask, and change each node wholly or not at all.
+
+They are no runs: they need neither quorum nor the other nodes, leave no journal, and begun anew do what is left.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+
+from pvefleet.agent import installation, single_file
+from pvefleet.agent.record_command import on_each, reason, record
+from pvefleet.agent.report import AgentReport, AgentRow, AgentState
+from pvefleet.app.consent import consent
+from pvefleet.app.registry import view_of
+from pvefleet.core.node import Node
+from pvefleet.core.remote_files import script
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.fleet.places import typed_path
+from pvefleet.status import prepare_node
+from pvefleet.status.prepare_report import PrepareState
+from pvefleet.views.present import present_plan
+
+_SECONDS = 30.0
+_COPY_SECONDS = 300.0
+_PYTHON = (3, 11)
+
+Found = Mapping[str, str]
+"""What :data:`installation.LOOK` says of a node, by the first word of each line."""
+
+
+def install(fleet: Fleet, *, file: str, plan: bool, yes: bool) -> AgentReport:
+    """Give the targets the single file, the timer and the keys of the other nodes' root; then fill their boxes."""
+    given = single_file.read(typed_path(file)) if file else b""
+    found = _look(fleet)
+    rows = tuple(_to_install(entry.name, found[entry.name]) for entry in fleet.targets)
+    report = AgentReport(fleet.cluster, "install the agent", rows)
+    if not (names := _agreed(fleet, report, plan=plan, yes=yes)):
+        return report
+    keys = {
+        entry.name: f"{found[entry.name]['key']} {installation.KEY_MARK}{entry.pve_name}"
+        for entry in fleet.entries
+        if "key" in found[entry.name]
+    }
+    work = partial(_install, fleet, given or single_file.ours(), keys, found)
+    done = on_each(fleet, names, work, _COPY_SECONDS + 5 * _SECONDS)
+    if installed := {row.node for row in done if row.state is AgentState.DONE}:
+        done += tuple(row for row in record(fleet).nodes if row.state is AgentState.FAILED and row.node in installed)
+    return _with(report, done, "fab node.install")
+
+
+def uninstall(fleet: Fleet, *, plan: bool, yes: bool) -> AgentReport:
+    """Take away all that ``node.install`` has put on the targets, and their black boxes."""
+    found = _look(fleet)
+    rows = tuple(_to_remove(entry.name, found[entry.name]) for entry in fleet.targets)
+    report = AgentReport(fleet.cluster, "remove the agent", rows)
+    if not (names := _agreed(fleet, report, plan=plan, yes=yes)):
+        return report
+    return _with(report, on_each(fleet, names, _remove, _SECONDS), "fab node.uninstall")
+
+
+def _look(fleet: Fleet) -> dict[str, Found]:
+    def look(node: Node) -> Found:
+        said = script(node, installation.LOOK, timeout=_SECONDS)
+        return dict(line.partition(" ")[::2] for line in said.text.splitlines())
+
+    outcomes = fleet.fan_out(look, nodes=fleet.nodes, seconds=_SECONDS)
+    return {one.node: {"refused": str(one.error)} if one.value is None else one.value for one in outcomes}
+
+
+def _to_install(name: str, found: Found) -> AgentRow:
+    python = tuple(map(int, found.get("python", "").split()))
+    if "refused" in found:
+        why = found["refused"]
+    elif not python:
+        why = "it has no python3; there: apt install python3"
+    elif python < _PYTHON:
+        why = f"its python3 is {python[0]}.{python[1]}, and pvefleet needs 3.11, which Proxmox VE 8 has"
+    elif "key" not in found:
+        why = "its root has no SSH key; there: pvecm updatecerts"
+    else:
+        instead = f" in the place of {found['version']}" if "version" in found else ""
+        note = f"get {installation.PROGRAM}{instead}, a timer, and the members' root keys in {prepare_node.KEYS_DIR}"
+        return AgentRow(name, AgentState.WOULD, note)
+    return AgentRow(name, AgentState.REFUSED, why)
+
+
+def _to_remove(name: str, found: Found) -> AgentRow:
+    if "refused" in found:
+        return AgentRow(name, AgentState.REFUSED, found["refused"])
+    if "traces" not in found:
+        return AgentRow(name, AgentState.ALREADY, "it has no agent")
+    return AgentRow(name, AgentState.WOULD, f"lose {installation.PROGRAM}, the timer, its keys and its black box")
+
+
+def _agreed(fleet: Fleet, report: AgentReport, *, plan: bool, yes: bool) -> list[str]:
+    """Return the nodes that are to be changed now, once the operator agrees."""
+    names = [] if plan else [row.node for row in report.nodes if row.state is AgentState.WOULD]
+    if names:
+        present_plan(report, view_of)
+        consent(f"{report.summary.capitalize()} on {', '.join(names)}?", yes=yes, environment=fleet.environment)
+    return names
+
+
+def _with(plan: AgentReport, results: Sequence[AgentRow], task: str) -> AgentReport:
+    rows = tuple({row.node: row for row in (*plan.nodes, *results)}.values())
+    left = [row.node for row in rows if row.state in (AgentState.REFUSED, AgentState.FAILED)]
+    return replace(plan, nodes=rows, next_command=f"{task} {' '.join(left)}" if left else "")
+
+
+def _install(fleet: Fleet, program: bytes, keys: Mapping[str, str], found: Mapping[str, Found], node: Node) -> AgentRow:
+    argv = ("/bin/sh", "-c", installation.STAGE, "pvefleet-install", hashlib.sha256(program).hexdigest())
+    staged = node.run(argv, timeout=_COPY_SECONDS, stdin=program)
+    if staged.exit:
+        return AgentRow(node.name, AgentState.REFUSED, f"nothing was installed: {reason(staged)}")
+    entry = next(one for one in fleet.entries if one.name == node.name)
+    why = _read_keys_locally(node, keys[node.name], partial(fleet.connect_again, entry))
+    if not why and (said := script(node, installation.COMMIT, *keys.values(), timeout=_SECONDS)).exit:
+        why = reason(said)
+    if not why:
+        return AgentRow(node.name, AgentState.DONE, f"pvefleet {staged.text.strip()} is {installation.PROGRAM}")
+    script(node, installation.DISCARD if "traces" in found[node.name] else installation.REMOVE, timeout=_SECONDS)
+    return AgentRow(node.name, AgentState.FAILED, f"it was not installed: {why}")
+
+
+def _read_keys_locally(node: Node, key: str, login_again: Callable[[], Node]) -> str:
+    """Do what ``node.prepare`` does; return why that has failed, or nothing."""
+    files = prepare_node.look(node, user="root", key=key)
+    row = prepare_node.prepare(node, files, user="root", key=key, login_again=login_again)
+    return "" if row.state in (PrepareState.PREPARED, PrepareState.ALREADY) else row.note
+
+
+def _remove(node: Node) -> AgentRow:
+    said = script(node, installation.REMOVE, timeout=_SECONDS)
+    if said.exit:
+        return AgentRow(node.name, AgentState.FAILED, reason(said))
+    return AgentRow(node.name, AgentState.DONE, "the agent is gone")

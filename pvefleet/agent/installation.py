@@ -1,0 +1,151 @@
+"""The files of the agent on a node, and the shell texts that put them there and take them away."""
+
+from __future__ import annotations
+
+import shlex
+
+from pvefleet.engine.guard import BASE
+from pvefleet.facts.black_box import FOLDER
+from pvefleet.status.prepare_node import DROP_IN, KEYS_DIR
+
+PROGRAM = "/usr/local/sbin/pvefleet"
+UNIT = "pvefleet-blackbox"
+KEY_MARK = "pvefleet-agent:"
+"""With a node's name, the comment of its root's key: by that the agent tells its own lines from an operator's."""
+_KEYS = f"{KEYS_DIR}/authorized_keys.root"
+_CONF = "/etc/corosync/corosync.conf"
+_UNITS = "/etc/systemd/system"
+
+_SERVICE = f"""\
+[Unit]
+Description=pvefleet: write the black box if it is due
+
+[Service]
+Type=oneshot
+ExecStart=/bin/sh {FOLDER}/if-due
+TimeoutStartSec=120
+TimeoutStopSec=5
+Nice=19
+# Not two lines of the journal every time: only what it says itself.
+LogLevelMax=notice
+SyslogLevel=warning
+"""
+
+_TIMER = """\
+[Unit]
+Description=pvefleet: the black box of the cluster
+
+[Timer]
+OnActiveSec=15
+OnUnitInactiveSec=15
+AccuracySec=1
+
+[Install]
+WantedBy=timers.target
+"""
+
+_ONLY_MEMBERS = f"""\
+only_members() {{
+  # Of the lines on standard input, all but our keys of nodes that corosync.conf does not list.
+  own=$(uname -n)
+  listed=" ${{own%%.*}} $(sed -n 's/^[[:space:]]*name: *\\([^. ]*\\).*/\\1/p' {_CONF} 2>/dev/null | xargs) "
+  while IFS= read -r line || [ -n "$line" ]; do
+    case $line in *" {KEY_MARK}"*) case $listed in *" ${{line##*:}} "*) ;; *) continue ;; esac ;; esac
+    printf '%s\\n' "$line" || return
+  done
+}}
+"""
+
+IF_DUE = f"""\
+# Kept by pvefleet. One node reads the cluster for all; each of the others waits its turn, in case that one does not.
+umask 077
+cd {FOLDER} || exit
+{_ONLY_MEMBERS}\
+# A node that has left loses its key here; not by a file that somebody has broken.
+if [ {_CONF} -nt {_KEYS} ] && corosync -t >/dev/null 2>&1; then
+  only_members <{_KEYS} >{_KEYS}.due && sync {_KEYS}.due && mv {_KEYS}.due {_KEYS}
+fi
+turn=0 now=$(date +%s) last=$(stat -c %Y begun 2>/dev/null) || last=0
+[ ! -s turn ] || read -r turn <turn
+due=$((last + 285))
+# corosync writes this file with every new membership.
+for ring in /var/lib/corosync/ringid_*; do
+  [ "$ring" -nt begun ] && changed=$(stat -c %Y "$ring") && [ "$changed" -lt "$due" ] && due=$changed
+done
+[ "$now" -ge $((due + 30 * turn)) ] || [ "$now" -lt "$last" ] || exit 0
+touch begun || exit
+said=$({PROGRAM} node.record 2>&1) || echo "$said"
+"""
+
+LOOK = f"""\
+command -v pvecm >/dev/null || {{ echo "refused it is no Proxmox VE: there is no pvecm"; exit; }}
+[ "$(id -u)" = 0 ] || {{ echo "refused the login is not root's"; exit; }}
+[ ! -x /usr/bin/python3 ] || echo "python $(/usr/bin/python3 -IS -c 'import sys; print(*sys.version_info[:2])')"
+[ ! -s {FOLDER}/version ] || echo "version $(cat {FOLDER}/version)"
+[ ! -s /root/.ssh/id_rsa.pub ] || echo "key $(cut -d ' ' -f 1,2 /root/.ssh/id_rsa.pub)"
+if [ -e {FOLDER} ] || [ -e {PROGRAM} ] || [ -e {_UNITS}/{UNIT}.timer ]; then echo traces; fi
+"""
+
+_FILES = {f"{_UNITS}/{UNIT}.service": _SERVICE, f"{_UNITS}/{UNIT}.timer": _TIMER, f"{FOLDER}/if-due": IF_DUE}
+_ALL = " ".join((PROGRAM, *_FILES, f"{FOLDER}/version"))
+_WRITTEN = "\n".join(f"printf %s {shlex.quote(text)} | cat >{path}.new" for path, text in _FILES.items())
+
+DISCARD = f"""\
+for file in {_ALL} {_KEYS}; do rm -f "$file.new"; done
+rmdir {FOLDER} {BASE} 2>/dev/null || true
+"""
+"""Takes away what was staged."""
+
+STAGE = f"""\
+set -eu
+discard() {{
+{DISCARD}}}
+trap discard EXIT
+(umask 077; mkdir -p {FOLDER})
+umask 022
+cat >{PROGRAM}.new
+[ "$(sha256sum <{PROGRAM}.new)" = "$1  -" ] || {{ echo "the file did not arrive whole" >&2; exit 1; }}
+chmod 755 {PROGRAM}.new
+said=$({PROGRAM}.new --version)
+set -- $said
+echo "$2" | cat >{FOLDER}/version.new
+{_WRITTEN}
+for file in {_ALL}; do sync "$file.new"; done
+trap - EXIT
+echo "$2"
+"""
+"""Writes all files beside their places, and sees the program run. That is its input, the SHA-256 its argument."""
+
+COMMIT = f"""\
+set -eu
+umask 077
+{_ONLY_MEMBERS}\
+# Each node has one key: the newest. That of a node which is away stays.
+{{ printf '%s\\n' "$@"; cat {_KEYS}; }} | awk '$NF !~ /^{KEY_MARK}/ || !had[$NF]++' | only_members >{_KEYS}.new
+sync {_KEYS}.new
+for file in {_KEYS} {_ALL}; do mv -T "$file.new" "$file"; done
+systemctl daemon-reload
+systemctl enable --quiet --now {UNIT}.timer
+systemctl is-active --quiet {UNIT}.timer
+"""
+"""Puts what was staged in its place. The arguments are the lines of the nodes' keys."""
+
+REMOVE = f"""\
+set -eu
+umask 077
+systemctl disable --now {UNIT}.timer >/dev/null 2>&1 || true
+systemctl stop {UNIT}.service >/dev/null 2>&1 || true
+systemctl reset-failed {UNIT}.service >/dev/null 2>&1 || true
+if grep -qs ' {KEY_MARK}' {_KEYS}; then
+  sed -i '/ {KEY_MARK}/d' {_KEYS}
+  [ -s {_KEYS} ] || rm {_KEYS}
+  rm -f {_KEYS}.new {_KEYS}.due
+  # The keys that node.prepare has put there stay, and so does what has sshd read them.
+  if rmdir {KEYS_DIR} 2>/dev/null; then rm -f {DROP_IN}; sshd -t && systemctl reload ssh; fi
+fi
+rm -rf {_ALL} {FOLDER} {BASE}/operator/names
+rmdir {BASE}/operator 2>/dev/null || true
+{DISCARD}\
+systemctl daemon-reload
+! systemctl is-active --quiet {UNIT}.timer
+"""

@@ -1,0 +1,75 @@
+"""``node.record``: one look at the cluster goes into the black box of every node that has the agent."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Callable, Sequence
+from inspect import getsource
+
+from pvefleet.agent import black_box_on_node, checks
+from pvefleet.agent.report import AgentReport, AgentRow, AgentState
+from pvefleet.core.errors import Refused
+from pvefleet.core.node import CommandResult, Node
+from pvefleet.core.words import size
+from pvefleet.facts import peers, recording
+from pvefleet.facts.black_box import FOLDER, PEERS
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.fleet.fleet import Fleet
+
+_SECONDS = 30.0
+_CALL = """
+import sys
+try:
+    keep(Path(sys.argv[1]), sys.stdin.buffer.read())
+except (OSError, ValueError) as error:
+    sys.exit(getattr(error, "strerror", None) or str(error))
+"""
+
+
+def record(fleet: Fleet) -> AgentReport:
+    """Read the cluster, and hand that to the nodes that keep a black box."""
+    look, facts = fleet.look(*checks.SECTIONS)
+    if not facts.seen and (error := facts.nodes[0].error):
+        raise error
+    keepers = checks.keepers(facts)
+    if not keepers:
+        raise Refused("no node that answers has the agent", hint="fab node.install")
+    packed = recording.packed(look, rpo_seconds=fleet.policy.rpo_seconds)
+    gists = {one.node: one.line for one in checks.well_read(facts)}
+    about, shared = {"sha256": hashlib.sha256(packed).hexdigest(), "last_seen": gists}, _contacts(fleet, facts)
+    argv = ("python3", "-ISB", "-c", getsource(black_box_on_node) + _CALL, FOLDER)
+
+    def hand_over(node: Node) -> AgentRow:
+        files = {**shared, "turn": f"{keepers.index(node.name)}\n"}
+        # The timer here has noted when it began: a membership that has formed since is still to be written down.
+        files |= {} if node.name == fleet.stands_on else {"begun": ""}
+        said = node.run(argv, timeout=_SECONDS, stdin=json.dumps(about | {"files": files}).encode() + b"\n" + packed)
+        if said.exit:
+            return AgentRow(node.name, AgentState.FAILED, f"its black box was not written: {reason(said)}")
+        return AgentRow(node.name, AgentState.DONE, f"{len(gists)} of {len(facts.nodes)} nodes, {size(len(packed))}")
+
+    rows = on_each(fleet, keepers, hand_over, _SECONDS)
+    return AgentReport(fleet.cluster, "write the black boxes", rows)
+
+
+def on_each(
+    fleet: Fleet, names: Sequence[str], work: Callable[[Node], AgentRow], seconds: float
+) -> tuple[AgentRow, ...]:
+    """Return what *work* says of each of these nodes, or that it broke off there."""
+    outcomes = fleet.fan_out(work, nodes=[node for node in fleet.nodes if node.name in names], seconds=seconds)
+    return tuple(one.value or AgentRow(one.node, AgentState.FAILED, str(one.error)) for one in outcomes)
+
+
+def reason(said: CommandResult) -> str:
+    """Return in a line why a script has failed."""
+    return said.error_text.strip().rpartition("\n")[2] or f"exit status {said.exit}"
+
+
+def _contacts(fleet: Fleet, facts: ClusterFacts) -> dict[str, str]:
+    """Return the file with the members' addresses and host keys, by a node with quorum if there is one."""
+    members = {one.name: one.members.value.cluster for one in facts.seen if one.members.value}
+    able = {name: cluster.quorate for name, cluster in members.items() if cluster and name in checks.keepers(facts)}
+    teller = max((node for node in fleet.nodes if node.name in able), key=lambda node: able[node.name], default=None)
+    known = peers.contacts(teller, fleet.environment.nonce()) if teller else {}
+    return {PEERS.rpartition("/")[2]: peers.as_copy(known)} if known else {}

@@ -1,0 +1,64 @@
+"""What the black boxes knew of nodes that cannot answer, and whether they are kept."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import UTC, datetime
+
+from pvefleet.core.finding import Finding
+from pvefleet.core.fingerprint import in_another, read_fingerprint
+from pvefleet.core.release import VERSION
+from pvefleet.core.words import count, span
+from pvefleet.facts.black_box import LAST_SEEN, LastCopy, LastGuest, LastSeen
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.findings.agent import AGENT_OF_ANOTHER_VERSION, BLACK_BOX_KNEW, BLACK_BOX_UNUSABLE
+
+_STALE = 1800.0
+"""Seconds: the last of many nodes takes its turn only long after the first has missed its own."""
+
+
+def remembered(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield for each node that cannot tell of its guests the newest that any black box has of it."""
+    kept = [(one, holder) for holder in facts.seen if holder.last_seen for one in holder.last_seen.value or ()]
+    ours = [pair for pair in kept if not in_another(read_fingerprint(pair[0].fingerprint), facts.fingerprint)]
+    for node in facts.nodes:
+        if its := [pair for pair in ours if pair[0].node == node.pve_name]:
+            yield _knew(node.name, *max(its, key=lambda pair: pair[0].at))
+
+
+def agent_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield agents that are not ours, and boxes that would be of no use."""
+    for node in facts.seen:
+        if node.agent is None:
+            continue
+        if node.agent.version != VERSION:
+            message = f"{node.name} has pvefleet {node.agent.version}, and this is {VERSION}"
+            yield AGENT_OF_ANOTHER_VERSION.finding(node.name, message)
+        whose = f"the black box of {node.name}"
+        if node.machine.value and min(node.agent.age, node.machine.value.uptime) > _STALE:
+            yield BLACK_BOX_UNUSABLE.finding(node.name, f"{whose} was not written for {span(node.agent.age)}")
+        elif node.last_seen and node.last_seen.problem:
+            yield BLACK_BOX_UNUSABLE.finding(node.name, f"{whose} was not read: {node.last_seen.problem.message}")
+
+
+def _knew(name: str, last: LastSeen, holder: NodeFacts) -> Finding:
+    machine = holder.machine.value
+    when = f"{span(max(0.0, machine.clock - last.at))} ago" if machine else f"at {_moment(last.at)}"
+    running = sum(one.state == "running" for one in last.guests)
+    message = (
+        f"{when} {name} had {count(len(last.guests), 'guest')}, {running} running, by the black box of {holder.name}"
+    )
+    lines = [_guest(one) for one in sorted(last.guests, key=lambda one: (one.state != "running", one.vmid))]
+    return BLACK_BOX_KNEW.finding(name, message, lines, node=holder.name, file=f"{LAST_SEEN}/{last.node}.zip")
+
+
+def _guest(guest: LastGuest) -> str:
+    return "; ".join([f"{guest.vmid} {guest.name}".rstrip() + f": {guest.state}", *map(_copy, guest.copies)])
+
+
+def _copy(copy: LastCopy) -> str:
+    return f"job {copy.job} to {copy.target}, " + (f"copy of {_moment(copy.of)}" if copy.of else "no copy known")
+
+
+def _moment(seconds: float) -> str:
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}"

@@ -1,0 +1,3 @@
+"""Which pvefleet this is."""
+
+VERSION = "0.2.0.dev0"

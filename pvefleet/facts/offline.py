@@ -1,0 +1,109 @@
+"""``--offline``: a black box or a backup in the place of the nodes. What it does not hold counts as not read."""
+
+from __future__ import annotations
+
+import io
+import json
+import re
+import tarfile
+import zipfile
+import zlib
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+
+from pvefleet.core.errors import UsageError
+from pvefleet.core.node import Outcome
+from pvefleet.facts import recording
+from pvefleet.facts.cluster import NodeReading, RawFacts
+from pvefleet.facts.observation import NOT_KEPT
+from pvefleet.facts.recording import Asked
+from pvefleet.facts.sources import Answer, Answers
+
+_PVE = "etc/pve/"
+_GUEST = re.compile(r"nodes/([^/]+)/(qemu-server|lxc)/(\d+)\.conf")
+_HA = re.compile(r"ha/[^/]+|nodes/[^/]+/lrm_status")
+_TYPES = {"qemu-server": "qemu", "lxc": "lxc"}
+
+
+def load(path: Path) -> tuple[RawFacts, Asked, str]:
+    """Return the look that *path* amounts to, what was asked for then, and in words what it is."""
+    try:
+        box = path / "blackbox.zip" if (path / "blackbox.zip").exists() else path
+        if zipfile.is_zipfile(box):
+            with zipfile.ZipFile(box) as archive:
+                inside = zipfile.Path(archive)
+                return _lacking(recording.load(inside, frozenset())), recording.asked(inside), "black box"
+        look = _of_backup(_files(path))
+    except OSError as error:
+        raise UsageError(f"cannot read {path}: {error.strerror or error}") from error
+    except (zipfile.BadZipFile, tarfile.TarError, zlib.error, EOFError, ValueError, KeyError, TypeError) as error:
+        hint = "decrypt it first, as cluster.backup has said" if path.suffix == ".enc" else ""
+        raise UsageError(f"{path} is neither a black box nor a backup of one node, or not whole", hint=hint) from error
+    return _lacking(look), Asked(look.nodes), f"backup of {look.here}"
+
+
+def _lacking(look: RawFacts) -> RawFacts:
+    def told(reading: NodeReading) -> NodeReading:
+        return replace(reading, answers=replace(reading.answers, missing=NOT_KEPT))
+
+    return replace(look, outcomes=tuple(replace(one, value=one.value and told(one.value)) for one in look.outcomes))
+
+
+def _files(path: Path) -> dict[str, bytes]:
+    """Return the files of a backup: its folder on a node, or what ``cluster.backup --to`` has fetched."""
+    if path.is_dir():
+        if not (path / "manifest.json").exists():
+            raise KeyError(path)
+        files = (path / "manifest.json", *path.glob("etc/pve/**/*"), *path.glob("etc/corosync/corosync.conf"))
+        return {str(file.relative_to(path)): file.read_bytes() for file in files if file.is_file()}
+    with tarfile.open(path) as archive:
+        members = ((one.name.partition("/")[2], archive.extractfile(one)) for one in archive if one.isfile())
+        return {name: content.read() for name, content in members if content}
+
+
+def _of_backup(files: Mapping[str, bytes]) -> RawFacts:
+    about = json.loads(files["manifest.json"])
+    if about["format"] != 1:
+        raise UsageError(f"a newer pvefleet has made this backup, in format {about['format']}")
+    made = datetime.strptime(about["name"][:15], "%Y%m%d-%H%M%S").replace(tzinfo=UTC)
+    node, at = str(about["node"]), made.timestamp()
+    pve = {name.removeprefix(_PVE): data for name, data in files.items() if name.startswith(_PVE)}
+    said = {"conf-local": files.get("etc/corosync/corosync.conf"), **dict(_said(pve, node, int(at)))}
+    said["pveversion"] = str(about["pve"]).encode() or None
+    answers = Answers({name: Answer(0, data, b"") for name, data in said.items() if data is not None}, at, at)
+    outcome = Outcome(node, NodeReading(answers, at, at), None, 0.0, "backup")
+    return RawFacts("", f"{made:%Y-%m-%dT%H:%M:%SZ}", 1.0, node, frozenset(), ((node, node),), (outcome,))
+
+
+def _said(pve: Mapping[str, bytes], node: str, at: int) -> Iterator[tuple[str, bytes | None]]:
+    """Yield what the sources that read nothing but /etc/pve would have printed, by their names."""
+    guests = [found for found in map(_GUEST.fullmatch, pve) if found]
+    owners = {one[3]: {"node": one[1], "type": _TYPES[one[2]], "version": 1} for one in guests}
+    ha = {f"./{name}": data for name, data in pve.items() if _HA.fullmatch(name)}
+    listed = "".join(f"file {name}\n" for name in ha).encode()
+    options = _lines(pve.get("datacenter.cfg", b""), b"ha:", b"crs:")
+    yield "conf-cluster", pve.get("corosync.conf")
+    yield "vmlist", json.dumps({"version": 1, "ids": owners}).encode()
+    configs = _tar({one[0]: pve[one[0]] for one in guests}, at)
+    yield "guest-configs", f"everything {node}\n".encode() + zlib.compress(configs, 1, wbits=31)
+    yield "guest-pools", _lines(pve.get("user.cfg", b""), b"pool:")
+    yield "guest-ha", pve.get("ha/resources.cfg", b"")
+    yield "ha-files", f"clock {at}\n".encode() + options + listed + b"\n" + _tar(ha, at)
+    yield "replication-cfg", f"{at}\n".encode() + pve.get("replication.cfg", b"")
+    yield "replication-storages", pve.get("storage.cfg", b"")
+
+
+def _lines(text: bytes, *beginnings: bytes) -> bytes:
+    return b"".join(line + b"\n" for line in text.splitlines() if line.startswith(beginnings))
+
+
+def _tar(files: Mapping[str, bytes], at: int) -> bytes:
+    out = io.BytesIO()
+    with tarfile.open(fileobj=out, mode="w") as archive:
+        for name, data in files.items():
+            member = tarfile.TarInfo(name)
+            member.size, member.mtime = len(data), at
+            archive.addfile(member, io.BytesIO(data))
+    return out.getvalue()

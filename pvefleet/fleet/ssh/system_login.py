@@ -1,0 +1,151 @@
+"""Logging in by the system's ``ssh``: a master process for each node, which ends with ours however that ends."""
+
+from __future__ import annotations
+
+import os
+import queue
+import subprocess
+import tempfile
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from math import ceil
+from pathlib import Path
+
+from pvefleet.core.errors import UnreachableReason as Reason
+from pvefleet.core.inventory import GatewayEntry, Inventory, NodeEntry
+from pvefleet.fleet.addresses import outer_addresses
+from pvefleet.fleet.local import LocalNode
+from pvefleet.fleet.ssh.failures import FINAL, OVERRUN, Failure, Stage, unreachable
+from pvefleet.fleet.ssh.known_hosts import HostKey
+from pvefleet.fleet.ssh.openssh import Stop, master_argv, stops
+
+_LEAD = 0.5
+"""Seconds an address has for itself before the next one is tried as well."""
+
+# Its standard input is a pipe from us: that ends also where we are killed.
+_HELD = 'folder=$1; shift; "$@" </dev/null & exec 2>/dev/null; read -r _; rm -rf "$folder"; kill 0'
+
+_STAGES = {
+    "debug1: Connecting to ": Stage.CONNECTING,
+    "debug1: Executing proxy command": Stage.GATEWAY,
+    "debug1: Connection established": Stage.GREETING,
+    "debug1: SSH2_MSG_NEWKEYS received": Stage.LOGIN,
+}
+_READY = "debug1: Entering interactive session"
+_SAID = {
+    "HOST IDENTIFICATION HAS CHANGED": Failure(
+        Reason.HOST_KEY_CHANGED,
+        "shows another host key than the one that it is known by",
+        "if the machine was reinstalled: `fab -H {node} cluster.trust`; otherwise another one answers in its place",
+    ),
+    "REVOKED HOST KEY": Failure(Reason.HOST_KEY_CHANGED, "shows a host key that is revoked", "do not log in there"),
+    "Host key verification failed": Failure(Reason.HOST_KEY_UNKNOWN, "its host key is not known here"),
+    "Permission denied (": Failure(Reason.AUTH_REJECTED, "does not accept the key"),
+    "Could not resolve": Failure(Reason.NAME, "does not resolve"),
+    "Connection refused": Failure(Reason.REFUSED, "refuses the connection: no sshd listens there"),
+    "Connection timed out": OVERRUN[Stage.CONNECTING],
+}
+"""What ssh says, and what that means."""
+
+
+class Master:
+    """One ``ssh`` that logs in, and then carries the commands. *heard* is called when it is ready, or has given up."""
+
+    def __init__(self, way: Sequence[Stop], known_hosts: Path, heard: Callable[[Master], None]) -> None:
+        self.via = str(way[-1].endpoint) + "".join(f" via {stop.name}" for stop in way[:-1])
+        self.stage = Stage.RESOLVING
+        self.ready = False
+        self.ended = threading.Event()
+        self._said: deque[str] = deque(maxlen=40)
+        # The disk may be full.
+        folder = tempfile.mkdtemp(prefix="pvefleet-ssh.", dir="/run" if os.access("/run", os.W_OK) else None)
+        self.socket = Path(folder, "master")
+        argv = ("/bin/sh", "-c", _HELD, "pvefleet-ssh", folder, *master_argv(way, known_hosts, self.socket))
+        self._process = subprocess.Popen(
+            argv, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, start_new_session=True
+        )
+        threading.Thread(target=self._listen, args=(heard,), name=f"ssh-{way[-1].name}", daemon=True).start()
+
+    def close(self) -> None:
+        """Hang up. May be called twice."""
+        assert self._process.stdin is not None
+        self._process.stdin.close()
+
+    @property
+    def failure(self) -> Failure:
+        """Why it has not logged in."""
+        if not self.ended.is_set():
+            return OVERRUN[self.stage]
+        last = self._said[-1] if self._said else "ssh has ended"
+        if self.stage is Stage.GATEWAY:
+            return Failure(Reason.GATEWAY, f"is not reached through its gateway: {next(iter(self._said), last)}")
+        for words, failure in _SAID.items():
+            if any(words in line for line in self._said):
+                return failure
+        if self.stage is Stage.RESOLVING:
+            return Failure(Reason.NOT_TRIED, f"was not tried: {last}")
+        if self.stage is Stage.CONNECTING:
+            return Failure(Reason.NO_ROUTE, f"cannot be reached from here: {last.rpartition(': ')[2]}")
+        when = "during the" if self.stage is Stage.LOGIN else "before a"
+        return Failure(Reason.CLOSED, f"closes the connection {when} login")
+
+    def _listen(self, heard: Callable[[Master], None]) -> None:
+        with self._process as process:
+            for line in (one.decode(errors="replace").strip() for one in process.stderr or ()):
+                self.stage = next((stage for words, stage in _STAGES.items() if line.startswith(words)), self.stage)
+                if line.startswith(_READY):
+                    self.ready = True
+                    heard(self)
+                elif not line.startswith(("debug1:", "OpenSSH_")):
+                    self._said.append(line)
+            self.ended.set()
+            if not self.ready:
+                heard(self)
+
+
+def log_in(entry: NodeEntry, inventory: Inventory, seconds: float) -> Master:
+    """Return the master that first gets in at one of the node's addresses; raise Unreachable where none does."""
+    before = stops(entry.gateway, inventory, {}) if entry.gateway else ()
+    last = Stop(entry.name, entry.endpoint, entry.user, entry.identity, entry.host_keys)
+    waiting, end = deque(outer_addresses(entry)), time.monotonic() + seconds
+    finished: queue.SimpleQueue[Master] = queue.SimpleQueue()
+    tried: list[Master] = []
+    running: list[Master] = []
+    try:
+        while (waiting or running) and (left := end - time.monotonic()) > 0:
+            # An sshd that has introduced itself is the same one at every other address.
+            if waiting and all(one.stage is not Stage.LOGIN for one in running):
+                way = (*before, replace(last, endpoint=waiting.popleft()))
+                running.append(Master(way, inventory.known_hosts, finished.put))
+                tried.append(running[-1])
+            try:
+                master = finished.get(timeout=min(left, _LEAD))
+            except queue.Empty:
+                continue
+            running.remove(master)
+            if master.ready:
+                return master
+            if master.failure.reason in FINAL:
+                break
+        raise unreachable(entry.name, [(one.via, one.failure) for one in tried])
+    except OSError as error:
+        raise unreachable(entry.name, [("", Failure(Reason.NOT_TRIED, f"ssh was not started: {error}"))]) from error
+    finally:
+        for one in running:
+            one.close()
+
+
+def scan(entry: NodeEntry | GatewayEntry, seconds: float) -> HostKey:
+    """Return a host key that a machine shows: one that its cluster knows, else the one that ssh prefers."""
+    place = entry.endpoint
+    argv = ("ssh-keyscan", "-T", str(ceil(seconds)), "-p", str(place.port), "--", place.host)
+    lines = LocalNode(entry.name).run(argv, timeout=seconds + 2).text.splitlines()
+    shown = [words[1:] for words in map(str.split, lines) if len(words) == 3 and words[0] != "#"]
+    if not shown:
+        raise unreachable(entry.name, [(str(place), OVERRUN[Stage.CONNECTING])])
+    known = entry.host_keys if isinstance(entry, NodeEntry) else ()
+    kind, key = max(shown, key=lambda one: (" ".join(one) in known, one[0] == "ssh-ed25519", one))
+    return HostKey(entry.name, kind, key)

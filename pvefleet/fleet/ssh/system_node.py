@@ -1,0 +1,138 @@
+"""A node reached by the system's ``ssh``: for the single file, which has no SSH library."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import threading
+import time
+from contextlib import suppress
+from pathlib import PurePosixPath
+
+from pvefleet.core.errors import NodeError
+from pvefleet.core.inventory import Inventory, NodeEntry
+from pvefleet.core.node import CommandResult, printed_too_much
+from pvefleet.fleet.child import Child
+from pvefleet.fleet.ssh.failures import Unanswered
+from pvefleet.fleet.ssh.openssh import through_argv
+from pvefleet.fleet.ssh.system_login import Master, log_in
+from pvefleet.fleet.ssh.wire import BECOMES_ROOT, KILL_AFTER, SESSIONS, SUDO_SECONDS, request
+
+_MARGIN = 1.0
+"""Seconds that an answer may be on its way."""
+_OWN_FAILURE = 255
+# ssh ends with 255 for its own failures and for the command's: the mark alone proves that all has arrived.
+_MARKED = 'mark=$1; shift; "$@"; printf "%s%s." "$mark" $?'
+_REFUSED = re.compile(r"session request failed: (.*\w)")
+
+
+class SystemSshNode:
+    """One node, connected to when the first command is run, and held open until closed.
+
+    It behaves as :class:`~pvefleet.fleet.ssh.node.SshNode` does, but goes through no other node.
+    """
+
+    def __init__(self, entry: NodeEntry, inventory: Inventory, connect_seconds: float, *, sudo: bool = True) -> None:
+        self.name = entry.name
+        self.via = ""
+        self._entry, self._inventory, self._seconds = entry, inventory, connect_seconds
+        self._opening = threading.Lock()
+        self._sessions = threading.BoundedSemaphore(SESSIONS)
+        self._master: Master | None = None
+        self._failure: NodeError | None = None
+        self._may_sudo = sudo and entry.user != "root"
+        self._by_sudo = False
+
+    @property
+    def standing(self) -> Master | None:
+        """Its connection, if it is open right now."""
+        master = self._master
+        return master if master and not master.ended.is_set() else None
+
+    def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
+        """Run *argv* there; see :meth:`pvefleet.core.node.Node.run`."""
+        command = Unanswered(self.name, PurePosixPath(argv[0]).name, timeout)
+        master = self._connected(command)
+        if not self._sessions.acquire(timeout=self._seconds):
+            raise command.no_session(f"{SESSIONS} commands are under way already")
+        try:
+            return self._answer(master, command, argv, stdin)
+        finally:
+            self._sessions.release()
+
+    def close(self) -> None:
+        """Hang up. Never raises; may be called twice; the next command connects anew."""
+        if master := self._master:
+            self._drop(master)
+
+    def _drop(self, master: Master) -> None:
+        if self._master is master:
+            self._master = None
+        master.close()
+
+    def _connected(self, command: Unanswered) -> Master:
+        """Return the open connection. One caller opens it; who waits for that shares the outcome."""
+        before = self._failure
+        with self._opening:
+            if master := self.standing:
+                return master
+            if self._master:
+                self.close()
+                raise command.lost_before()
+            if self._failure and self._failure is not before:
+                raise self._failure
+            try:
+                self._master = master = log_in(self._entry, self._inventory, self._seconds)
+            except NodeError as error:
+                self._failure = error
+                raise
+            self.via, self._by_sudo = master.via, False
+            if self._may_sudo:
+                asked = Unanswered(self.name, "sudo", SUDO_SECONDS)
+                self._by_sudo = self._answer(master, asked, BECOMES_ROOT, b"").exit == 0
+            return master
+
+    def _answer(self, master: Master, command: Unanswered, argv: tuple[str, ...], stdin: bytes) -> CommandResult:
+        prepared, began = request(argv, command.seconds, sudo=self._by_sudo), time.monotonic()
+        marked = shlex.join(("/bin/sh", "-c", _MARKED, "pvefleet", prepared.mark.decode()))
+        end, limit = re.compile(re.escape(prepared.mark) + rb"(\d+)\."), began + command.seconds + _MARGIN
+        try:
+            child = Child(through_argv(master.socket, f"{marked} {prepared.line}"), stdin)
+        except OSError as error:
+            raise command.no_session(f"ssh was not started: {error.strerror}") from error
+        try:
+            if not (child.ends_by(limit) or (not end.search(child.printed) and child.ends_by(limit + KILL_AFTER))):
+                if child.floods:
+                    raise printed_too_much(self.name, command.program)
+                found = end.search(child.printed)
+                raise command.kept_open(int(found[1])) if found else self._overdue(master, command)
+            said = child.result()
+        finally:
+            child.abandon()
+        if (found := end.search(said.stdout)) is None:
+            raise self._broken_off(master, command, said)
+        stdout = said.stdout[: found.start()] + said.stdout[found.end() :]
+        result = prepared.result(int(found[1]), stdout, said.stderr, time.monotonic() - began)
+        if result is None:
+            raise command.stopped()
+        return result
+
+    def _overdue(self, master: Master, command: Unanswered) -> NodeError:
+        """Tell a command that cannot be killed from a node that has frozen."""
+        with suppress(OSError):
+            # An sshd that lives says no to this at once, whatever its shells wait for.
+            probe = Child(through_argv(master.socket, "pvefleet-probe", "-s"), b"")
+            try:
+                if probe.ends_by(time.monotonic() + _MARGIN) and not master.ended.is_set():
+                    return command.unkillable()
+            finally:
+                probe.abandon()
+        self._drop(master)
+        return command.frozen()
+
+    def _broken_off(self, master: Master, command: Unanswered, said: CommandResult) -> NodeError:
+        if master.ended.wait(_MARGIN / 2):
+            self._drop(master)
+        elif said.exit == _OWN_FAILURE and not said.stdout and (refused := _REFUSED.search(said.error_text)):
+            return command.no_session(refused[1])
+        return command.lost(None if said.exit == _OWN_FAILURE else said.exit)
