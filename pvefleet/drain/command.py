@@ -71,7 +71,7 @@ def undrained(known: Iterable[KnownRun], node: str) -> Undrain:
             break
         for premise in _emptied(run):
             if premise.node == node:
-                away = {trip.vmid: trip.target for trip in premise.trips} | away
+                away = {migration.vmid: migration.target for migration in premise.migrations} | away
                 stopped = {one.vmid: one for one in premise.stops} | stopped
     return Undrain(node, tuple(sorted(away.items())), tuple(stopped[vmid] for vmid in sorted(stopped)))
 

@@ -24,7 +24,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.failover.migrate import row_of
 from pvefleet.failover.migration_plan import Migration, MigrationMode, migration_plan
-from pvefleet.failover.takeover import speaking
+from pvefleet.failover.takeover import has_quorum
 from pvefleet.findings.drain import HA_TAKES_NO_ORDERS
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.ha import guest_steps
@@ -78,14 +78,14 @@ class Drain(Procedure[Emptied]):
         for one in premise.stops:
             if one.ha is None:
                 yield Lane((node_steps.stop_step(one, node, through),))
-        for trip in premise.trips:
-            lane = node_steps.moving_lane(trip, premise.pve_names)
-            before = (node_steps.eject_step(media[trip.vmid], node),) if trip.vmid in media else ()
+        for migration in premise.migrations:
+            lane = node_steps.moving_lane(migration, premise.pve_names)
+            before = (node_steps.eject_step(media[migration.vmid], node),) if migration.vmid in media else ()
             yield replace(lane, steps=(*before, *lane.steps))
 
     def moved(self, premise: Emptied) -> tuple[GuestMove, ...]:
         """Return where the guests are that were migrated."""
-        return tuple(map(row_of, premise.trips))
+        return tuple(map(row_of, premise.migrations))
 
     def told(self, premise: Emptied) -> tuple[str, ...]:
         """Return how it ends, and what does not come back by itself."""
@@ -98,7 +98,7 @@ class Drain(Procedure[Emptied]):
 
 @dataclass(frozen=True, slots=True)
 class Returned:
-    """What comes back to a node. For *trips* and *going* see :class:`Emptied`.
+    """What comes back to a node. For *migrations* and *going* see :class:`Emptied`.
 
     Attributes:
         rests: is it in maintenance?
@@ -110,7 +110,7 @@ class Returned:
     rests: bool
     going: tuple[int, ...]
     starts: tuple[StoppedGuest, ...]
-    trips: tuple[Migration, ...] = field(compare=False)
+    migrations: tuple[Migration, ...] = field(compare=False)
     pve_names: Mapping[str, str] = field(compare=False)
     noout: tuple[str, ...] = ()
 
@@ -153,8 +153,8 @@ class Undrain(Procedure[Returned]):
 
     def premise(self, facts: ClusterFacts) -> Returned:
         """Return who comes back, and who is started."""
-        if not any(one.name == self.node for one in speaking(facts)):
-            raise Refused(f"{self.node} is no member with quorum, or was not read", hint="fab cluster.status")
+        if not (member := has_quorum(facts, node=self.node)).met:
+            raise Refused(member.why, hint="fab cluster.status")
         coming, _ = self._coming(facts)
         owned = {one.vmid for one in guest_inventory(facts).guests if one.node == self.node}
         return Returned(
@@ -163,7 +163,7 @@ class Undrain(Procedure[Returned]):
             rests=not checks.in_service(facts, node=self.node).met,
             going=tuple(one.vmid for one in coming),
             starts=tuple(one for one in self.stopped if one.vmid in owned),
-            trips=coming,
+            migrations=coming,
             pve_names={one.name: one.pve_name for one in facts.nodes},
             noout=ceph_steps.left(facts),
         )
@@ -178,8 +178,8 @@ class Undrain(Procedure[Returned]):
         for one in premise.starts:
             if one.ha is None:
                 yield Lane((node_steps.start_step(one, node, through),))
-        for trip in premise.trips:
-            yield node_steps.moving_lane(trip, premise.pve_names)
+        for migration in premise.migrations:
+            yield node_steps.moving_lane(migration, premise.pve_names)
         if premise.noout:
             yield Lane((ceph_steps.release_when_well(premise.noout),))
 

@@ -15,7 +15,7 @@ from pvefleet.drain.guest_verdicts import GuestVerdicts, Medium, StoppedGuest, W
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.failover.migration_plan import Migration
-from pvefleet.failover.takeover import speaking
+from pvefleet.failover.takeover import has_quorum
 from pvefleet.findings.drain import GUESTS_CANNOT_LEAVE, HA_TAKES_NO_ORDERS
 from pvefleet.guests import guest_lanes
 from pvefleet.ha import guest_steps
@@ -34,7 +34,7 @@ class Emptied:
 
     Attributes:
         through: the node whose ``ha-manager`` is asked.
-        going: the guests that are migrated; *trips* say how.
+        going: the guests that are migrated; *migrations* say how.
         pve_names: what the cluster calls the nodes.
         within: seconds that HA may take to move its own.
     """
@@ -44,25 +44,25 @@ class Emptied:
     going: tuple[int, ...]
     stops: tuple[StoppedGuest, ...]
     media: tuple[Medium, ...]
-    trips: tuple[Migration, ...] = field(compare=False)
+    migrations: tuple[Migration, ...] = field(compare=False)
     pve_names: Mapping[str, str] = field(compare=False)
     within: float = field(compare=False)
 
 
 def emptied(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Emptied:
     """Return how *node* is emptied, by the verdicts on its guests."""
-    if not any(one.name == node for one in speaking(facts)):
-        raise Refused(f"{node} is no member with quorum, or was not read", hint="fab cluster.status")
+    if not (member := has_quorum(facts, node=node)).met:
+        raise Refused(member.why, hint="fab cluster.status")
     through = guest_steps.writer(facts, ha_view(facts, membership(facts)))
     if not through:
         raise Refused("/etc/pve takes writes on no node: HA cannot be told anything")
     return Emptied(
         node=node,
         through=through,
-        going=tuple(one.vmid for one in verdicts.trips),
+        going=tuple(one.vmid for one in verdicts.migrations),
         stops=tuple(one for one, _ in verdicts.stops),
         media=verdicts.media,
-        trips=verdicts.trips,
+        migrations=verdicts.migrations,
         pve_names={one.name: one.pve_name for one in facts.nodes},
         within=_LEAST + verdicts.memory / _SLOWEST,
     )
@@ -80,4 +80,4 @@ def emptying_findings(facts: ClusterFacts, node: str, wish: Wish) -> Iterator[Fi
         numbers = ", ".join(str(one.vmid) for one in verdicts.stuck)
         message = f"{node} has {count(len(verdicts.stuck), 'guest')} that cannot leave: {numbers}"
         yield GUESTS_CANNOT_LEAVE.finding(node, message, static)
-    yield from ssh_trust.strangers(facts, {one.target for one in verdicts.trips})
+    yield from ssh_trust.strangers(facts, {one.target for one in verdicts.migrations})

@@ -78,7 +78,7 @@ class GuestVerdicts:
     """What becomes of the guests of a node.
 
     Attributes:
-        trips: those that are migrated.
+        migrations: those that are migrated.
         by_ha: those that HA takes away.
         stops: those that are shut down, as was allowed, each with why it cannot leave.
         media: what is taken out of drives first.
@@ -88,7 +88,7 @@ class GuestVerdicts:
         memory: bytes that HA moves.
     """
 
-    trips: tuple[Migration, ...]
+    migrations: tuple[Migration, ...]
     by_ha: tuple[Migration, ...]
     stops: tuple[tuple[StoppedGuest, str], ...]
     media: tuple[Medium, ...]
@@ -99,7 +99,7 @@ class GuestVerdicts:
 
     def rows(self, node: str) -> Iterator[GuestMove]:
         """Yield a row for each guest, by number, as a plan shows it."""
-        found = [row_of(one) for one in self.trips]
+        found = [row_of(one) for one in self.migrations]
         found += [replace(row_of(one), how=f"{row_of(one).how}, by HA") for one in self.by_ha]
         found += [_kept(one.vmid, one.name, node, SHUT_DOWN, why) for one, why in self.stops]
         found += [_kept(vmid, name, node, OFF, "") for vmid, name in self.off]
@@ -171,7 +171,7 @@ def _judge(
         NotMoved(vmid, "", "", "it runs without a configuration here") for vmid, at in inventory.ghosts if at == node
     ]
     return GuestVerdicts(
-        trips=tuple(sorted(sorter.trips, key=lambda one: one.vmid)),
+        migrations=tuple(sorted(sorter.migrations, key=lambda one: one.vmid)),
         by_ha=tuple(sorter.by_ha),
         stops=tuple(sorter.stops),
         media=tuple(sorter.media),
@@ -207,7 +207,7 @@ class _Sorter:
     storages: Mapping[str, Storage]
     there: Mapping[str, Destination]
     stopped: Mapping[int, str]
-    trips: list[Migration] = field(default_factory=list)
+    migrations: list[Migration] = field(default_factory=list)
     by_ha: list[Migration] = field(default_factory=list)
     stops: list[tuple[StoppedGuest, str]] = field(default_factory=list)
     media: list[Medium] = field(default_factory=list)
@@ -230,8 +230,8 @@ class _Sorter:
             return
         target = self.there[outcome.target]
         target.take(whole)
-        trip = target.migration(whole)
-        self.by_ha.append(replace(trip, tight=outcome.why or trip.tight))
+        migration = target.migration(whole)
+        self.by_ha.append(replace(migration, tight=outcome.why or migration.tight))
         self.media += media
         self.memory += needs(guest.vmid, guest.type, guest.conf, self.storages).memory if guest.conf else 0
 
@@ -250,7 +250,7 @@ class _Sorter:
         whole, media = self._without_media(guest)
         settled = settle(whole, self.there.values())
         if isinstance(settled, Migration):
-            self.trips.append(settled)
+            self.migrations.append(settled)
             self.media += media
         else:
             self._stay(guest, str(settled))

@@ -84,29 +84,31 @@ def _order(through: str, verb: str, pve_name: str) -> Command:
     return Command(through, argv, _ORDER_SECONDS)
 
 
-def moving_lane(trip: Migration, pve_names: Mapping[str, str]) -> Lane:
+def moving_lane(migration: Migration, pve_names: Mapping[str, str]) -> Lane:
     """Return the lane that migrates a guest; taken back, it goes home."""
-    lane = _lane(trip, pve_names)
+    lane = _lane(migration, pve_names)
     *before, move = lane.steps
-    return replace(lane, steps=(*before, replace(move, undo=home_step(trip, pve_names, rests=True))))
+    return replace(lane, steps=(*before, replace(move, undo=home_step(migration, pve_names, rests=True))))
 
 
-def home_step(trip: Migration, pve_names: Mapping[str, str], *, rests: bool = False) -> Step:
+def home_step(migration: Migration, pve_names: Mapping[str, str], *, rests: bool = False) -> Step:
     """Return the step that migrates a guest back. Where a job led to its new node, it leads home by then.
 
     *rests*: may its home be in maintenance? Who takes a drain back ends that last.
     """
-    home = replace(trip, source=trip.target, target=trip.source, in_the_way=(), tight="")
-    return replace(_lane(home, pve_names, rests=rests).steps[-1], id=f"home/{trip.vmid}")
+    home = replace(migration, source=migration.target, target=migration.source, in_the_way=(), tight="")
+    return replace(_lane(home, pve_names, rests=rests).steps[-1], id=f"home/{migration.vmid}")
 
 
-def _lane(trip: Migration, pve_names: Mapping[str, str], *, rests: bool = False) -> Lane:
+def _lane(migration: Migration, pve_names: Mapping[str, str], *, rests: bool = False) -> Lane:
     """Return a guest's migration, with a last look at whether it still fits where it goes."""
-    (lane,) = Migrate(trip.target, str(trip.vmid)).lanes(migrate.Premise(pve_names[trip.target], (trip,)))
+    (lane,) = Migrate(migration.target, str(migration.vmid)).lanes(
+        migrate.Premise(pve_names[migration.target], (migration,))
+    )
     *before, move = lane.steps
     gate = (
-        *(() if rests else (partial(checks.takes_guests, node=trip.target),)),
-        partial(checks.still_fits, vmid=trip.vmid, node=trip.target),
+        *(() if rests else (partial(checks.takes_guests, node=migration.target),)),
+        partial(checks.still_fits, vmid=migration.vmid, node=migration.target),
     )
     move = replace(move, gate=(*move.gate, *gate), gate_reads=move.gate_reads | _FITS, patience=_PATIENCE)
     return replace(lane, steps=(*before, move))
@@ -119,8 +121,8 @@ def emptying_steps(premise: Emptied, *, rests: bool) -> Iterator[Step]:
     yield from (stop_step(guest, node, through) for guest in premise.stops)
     if not rests:
         yield maintenance_step(node, premise.pve_names[node], through)
-    for trip in premise.trips:
-        yield from moving_lane(trip, premise.pve_names).steps
+    for migration in premise.migrations:
+        yield from moving_lane(migration, premise.pve_names).steps
 
 
 def by_guest(media: Iterable[Medium]) -> Mapping[int, tuple[Medium, ...]]:

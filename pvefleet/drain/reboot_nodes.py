@@ -160,7 +160,7 @@ class Reboot(Procedure[Premise]):
             # HA brings its guests back by itself: the next node has to wait for that.
             yield replace(_service(turn), settled=(disarmed_ha.quiet,), within=one.within, hold=_HA_ROUND)
         yield from (node_steps.start_step(guest, one.node, one.through) for guest in one.stops)
-        yield from (node_steps.home_step(trip, one.pve_names) for trip in one.trips)
+        yield from (node_steps.home_step(migration, one.pve_names) for migration in one.migrations)
 
     def _reboot(self, turn: Turn, premise: Premise) -> Step:
         node = turn.emptied.node

@@ -64,7 +64,7 @@ class Premise:
 
     Attributes:
         target: what the cluster calls the node that takes the guests.
-        trips: the guests that are migrated.
+        trips: the guests that are migrated; journals have this name for them.
         from_copies: those that go on from their copies, as their own node does not have their disks.
         names: what the cluster calls the nodes of these.
         orders: what HA is told, for those of *trips* that it moves.

@@ -276,13 +276,17 @@ def machines_work(facts: ClusterFacts, *, guests: Sequence[Moved]) -> Verdict:
     return MET
 
 
-def speaks(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Is the node a member with quorum, that was read and says the same of the guests as the others?"""
+def has_quorum(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Was the node read, and is it a member with quorum?"""
     if not any(one.name == node for one in facts.seen):
         return unmet(f"{node} was not read")
-    if not any(one.name == node for one in speaking(facts)):
-        return unmet(f"{node} is no member with quorum")
-    return MET if owners(facts) is not None else _APART
+    return MET if any(one.name == node for one in speaking(facts)) else unmet(f"{node} is no member with quorum")
+
+
+def speaks(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Is the node a member with quorum, that says the same of the guests as the others?"""
+    member = has_quorum(facts, node=node)
+    return _APART if member.met and owners(facts) is None else member
 
 
 def does_not_run(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:

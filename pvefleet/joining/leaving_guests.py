@@ -27,7 +27,7 @@ Jobs = tuple[OldJob, ...]
 
 def jobs_back(verdicts: GuestVerdicts) -> Iterator[Jobs]:
     """Yield the jobs that lead to where guests go, and back from there: together those of which that is certain."""
-    ours = tuple(OldJob(one.job, one.off) for one in verdicts.trips if one.job)
+    ours = tuple(OldJob(one.job, one.off) for one in verdicts.migrations if one.job)
     yield from ((ours,) if ours else ())
     yield from ((OldJob(one.job, one.off),) for one in verdicts.by_ha if one.job)
 

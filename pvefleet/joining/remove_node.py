@@ -232,7 +232,7 @@ class RemoveNode(Procedure[Premise]):
 
     def moved(self, premise: Premise) -> tuple[GuestMove, ...]:
         """Return where the guests are that were migrated."""
-        return tuple(map(row_of, premise.emptied.trips)) if premise.emptied else ()
+        return tuple(map(row_of, premise.emptied.migrations)) if premise.emptied else ()
 
     def _empties(self, facts: ClusterFacts) -> bool:
         return self.drain and removal.runs(facts, self.nodes, dead=self.dead)
