@@ -184,6 +184,7 @@ class TestLink(Procedure[Premise]):
                 steady=cluster_health.ring_ids,
                 within=shows,
                 hold=_HOLD,
+                timed=True,
                 until=restore,
             ),
             Step(
@@ -197,6 +198,7 @@ class TestLink(Procedure[Premise]):
                 steady=cluster_health.ring_ids,
                 within=timers.link_return + _LOOK,
                 hold=_HOLD,
+                timed=True,
             ),
         )
         yield Lane(disarmed_ha.around(steps, through=premise.disarms))

@@ -107,6 +107,7 @@ class Step:
         steady: what must not change while they are held, or None.
         within: seconds until ``done`` and ``settled`` must hold.
         hold: seconds they must then stay so.
+        timed: is it run to learn how long that takes? Then a time is told even if the first look finds it done.
         undo: the step that takes this one back, or None.
         until: id of the later step that puts back what this one sets for a time; empty for a lasting change.
         standing: is it for a time, although no later step puts it back? ``run.clean`` does so by the undo.
@@ -130,6 +131,7 @@ class Step:
     watch: tuple[Command, ...] = ()
     steady: Callable[[ClusterFacts], Hashable] | None = None
     hold: float = 0.0
+    timed: bool = False
     undo: Step | None = None
     until: str = ""
     standing: bool = False

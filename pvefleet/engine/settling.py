@@ -51,6 +51,7 @@ class Settling:
     _look: float = 0.0
     _lost: bool = False
     _looks: int = 0
+    _took: str = ""
 
     def judge(self, facts: ClusterFacts, *, began: float, now: float) -> Verdict | None:
         """Return the verdict on a look that *began* then and has ended *now*; None while waiting may help.
@@ -66,9 +67,9 @@ class Settling:
             seen = self.step.steady(facts) if self.step.steady else None
             if self.held_since is None or seen != self._steady:
                 self.held_since, self._steady = began, seen
+                self._took = self._how_long(began, now)
             if now - self.held_since >= self.hold:
-                took = self.held_since - self.start
-                return Verdict(True, f"after {_exact(took)}" if took >= _SHORTEST else "")
+                return Verdict(True, self._took)
             self.why = f"all is well, and has to stay so for {ceil(self.hold - (now - self.held_since))} s more"
         elif verdict.final and (lost or not (self.twice or verdict.twice)):
             return verdict
@@ -79,6 +80,11 @@ class Settling:
         if now >= end and self._looks >= _LOOKS:
             return verdict if not verdict.met else unmet("all was well, and did not stay so")
         return None
+
+    def _how_long(self, began: float, now: float) -> str:
+        if began - self.start >= _SHORTEST:
+            return f"after {_exact(began - self.start)}"
+        return f"after {_exact(now - self.start)} at most" if self.step.timed else ""
 
     def may_end(self, now: float) -> bool:
         """May a look that begins now be the last one? That is thought of the first, and of one at the end of a hold."""

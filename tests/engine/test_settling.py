@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from pvefleet.cluster.verdict import unmet
@@ -9,13 +11,27 @@ from pvefleet.engine.procedure import Step
 from pvefleet.engine.settling import Settling
 from tests.support.world import World
 
+STEP = Step(id="a", title="a", gate=(), act=(), done=(), within=100.0)
+
 
 @pytest.mark.parametrize(
     ("waited", "look", "pause"),
     [(0.3, 0.3, 0.1), (2.0, 0.3, 0.1), (3.0, 0.3, 0.5), (10.0, 0.3, 0.9), (60.0, 0.3, 3.0), (60.0, 4.0, 5.0)],
 )
 def test_a_long_wait_leaves_the_nodes_most_of_their_time(waited: float, look: float, pause: float) -> None:
-    settling = Settling(Step("a", "a", (), (), (), 100.0), (lambda _: unmet("not yet"),), start=0.0, within=100.0)
+    settling = Settling(STEP, (lambda _: unmet("not yet"),), start=0.0, within=100.0)
 
     assert settling.judge(World(1).facts(), began=waited - look, now=waited) is None
     assert settling.pause(waited) == pytest.approx(pause)
+
+
+@pytest.mark.parametrize(
+    ("timed", "began", "said"), [(False, 0.0, ""), (True, 0.0, "after 2.0 s at most"), (True, 1.5, "after 1.5 s")]
+)
+def test_a_step_that_measures_tells_a_time_even_if_the_first_look_finds_it_done(
+    timed: bool, began: float, said: str
+) -> None:
+    settling = Settling(replace(STEP, timed=timed), (), start=0.0, within=100.0, hold=3.0)
+
+    assert settling.judge(World(1).facts(), began=began, now=2.0) is None
+    assert settling.judge(World(1).facts(), began=4.0, now=5.0).why == said
