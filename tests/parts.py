@@ -21,13 +21,13 @@ from pathlib import Path
 from tempfile import TemporaryFile
 
 ROOT = Path(__file__).parents[1]
-LABS = os.environ.get("LABS", "3")
+LABS = os.environ.get("LABS", "2")
 BEYOND_STORIES = "lab and (chained or not story)"
 """``make test`` has told the stories; those are told again from which other tests go on."""
 LAB = ("-m", BEYOND_STORIES, "-n", LABS, "--no-loadscope-reorder", "--durations", "10", "--dist")
 BY_FILE, BY_TEST = (*LAB, "loadfile"), (*LAB, "worksteal")
 # They wait for limits of time most of the while, and nobody watches quorum there.
-WAITING = tuple(option if option != LABS else str(int(LABS) + 2) for option in BY_TEST)
+WAITING = tuple(option if option != LABS else str(2 * int(LABS)) for option in BY_TEST)
 # Some of them wait, too: one more than there are cores keeps all of these busy.
 IN_MEMORY = ("-n", str((os.cpu_count() or 1) + 1), "--dist", "worksteal")
 MOMENTS = ("-m", "not lab and not alone", "--every-moment", *IN_MEMORY, "--timeout", "3600")

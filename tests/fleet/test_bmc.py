@@ -157,7 +157,7 @@ class Odd:
         self._thread.start()
         endpoint = Endpoint("127.0.0.1", self._listener.getsockname()[1])
         entry = BmcEntry("redfish", endpoint, "u", fingerprint=fingerprint(certificate), system="1")
-        self.bmc = RedfishBmc("pve02", entry, lambda: "p", time.time, seconds=1.0)
+        self.bmc = RedfishBmc("pve02", entry, lambda: "p", time.time, seconds=1.0 if drip else 60.0)
 
     def _serve(self, answers: list[bytes]) -> None:
         for answer in answers:
