@@ -4,6 +4,7 @@ import sys
 from pathlib import Path
 
 # fab puts fabfile/ itself on sys.path, not the folder that holds it: parsers and pvefleet live there.
+# In the single file this is no file, and all is on it already.
 if Path(__file__).exists():
     sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 

@@ -6,6 +6,7 @@ They are no runs: they need neither quorum nor the other nodes, leave no journal
 from __future__ import annotations
 
 import hashlib
+import shlex
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -37,8 +38,9 @@ def install(fleet: Fleet, *, file: str, plan: bool, yes: bool) -> AgentReport:
     found = _look(fleet)
     rows = tuple(_to_install(entry.name, found[entry.name]) for entry in fleet.targets)
     report = AgentReport(fleet.cluster, "install the agent", rows)
+    task = f"fab node.install --file {shlex.quote(file)}" if file else "fab node.install"
     if not (names := _agreed(fleet, report, plan=plan, yes=yes)):
-        return report
+        return _with(report, (), task)
     keys = {
         entry.name: f"{found[entry.name]['key']} {installation.KEY_MARK}{entry.pve_name}"
         for entry in fleet.entries
@@ -48,7 +50,7 @@ def install(fleet: Fleet, *, file: str, plan: bool, yes: bool) -> AgentReport:
     done = on_each(fleet, names, work, _COPY_SECONDS + 5 * _SECONDS)
     if installed := {row.node for row in done if row.state is AgentState.DONE}:
         done += tuple(row for row in record(fleet).nodes if row.state is AgentState.FAILED and row.node in installed)
-    return _with(report, done, "fab node.install")
+    return _with(report, done, task)
 
 
 def uninstall(fleet: Fleet, *, plan: bool, yes: bool) -> AgentReport:
@@ -57,7 +59,7 @@ def uninstall(fleet: Fleet, *, plan: bool, yes: bool) -> AgentReport:
     rows = tuple(_to_remove(entry.name, found[entry.name]) for entry in fleet.targets)
     report = AgentReport(fleet.cluster, "remove the agent", rows)
     if not (names := _agreed(fleet, report, plan=plan, yes=yes)):
-        return report
+        return _with(report, (), "fab node.uninstall")
     return _with(report, on_each(fleet, names, _remove, _SECONDS), "fab node.uninstall")
 
 
@@ -106,7 +108,7 @@ def _agreed(fleet: Fleet, report: AgentReport, *, plan: bool, yes: bool) -> list
 
 def _with(plan: AgentReport, results: Sequence[AgentRow], task: str) -> AgentReport:
     rows = tuple({row.node: row for row in (*plan.nodes, *results)}.values())
-    left = [row.node for row in rows if row.state in (AgentState.REFUSED, AgentState.FAILED)]
+    left = [row.node for row in rows if row.state not in (AgentState.DONE, AgentState.ALREADY)]
     return replace(plan, nodes=rows, next_command=f"{task} {' '.join(left)}" if left else "")
 
 

@@ -89,7 +89,8 @@ def _folders() -> Iterator[Path]:
     here = None
     with suppress(FileNotFoundError):
         here = Path.cwd()
-    if here and os.access(here, os.X_OK):
+    # Whoever looks into /etc/pve may wait for ever.
+    if here and not here.is_relative_to("/etc/pve") and os.access(here, os.X_OK):
         yield here
     if (root := project_root()) not in (here, _BESIDE) and root.is_dir():
         yield root

@@ -25,7 +25,7 @@ def print_emergency(report: EmergencyReport, console: Console) -> None:
         console.print(Text.assemble("  ", (f"{one.command:<{width}}", "hint"), f"  {one.purpose}"))
     console.print()
     console.print("fab --list shows all commands, fab --list snapshot those for snapshots,")
-    console.print("fab TASK --help one with its options. What changes something asks before it does.")
+    console.print("fab TASK --help one with its options. Every change asks first.")
 
 
 def print_task_list(report: TaskListReport, console: Console) -> None:

@@ -22,7 +22,7 @@ from tests.support.forked import Command
 from tests.support.replication_world import ReplicationWorld
 from tests.support.world import NOW
 
-KEPT = Path(__file__).parents[1] / "fixtures/offline"
+KEPT = Path(__file__).parents[1] / "fixtures/offline/v1"
 """A black box and a backup of the lab, each in format 1."""
 
 

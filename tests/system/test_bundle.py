@@ -5,17 +5,20 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from functools import cache
+from pathlib import Path
 
 import pytest
 
 from lab.client import Lab
+from lab.launch import free_block
 from pvefleet.agent import single_file
 from pvefleet.status.encryption import DECRYPT
 from tests.support.console import typed
 from tests.support.corosync_lab import eventually, sh
-from tests.support.labs import replace_later
+from tests.support.labs import replace_later, shared
 from tests.support.waiting import last_of
-from tests.system.conftest import Operator, Ran
+from tests.system.conftest import FIRST_BLOCK, Operator, Ran
+from tests.system.test_maintenance import changed, running
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
@@ -138,3 +141,38 @@ def test_a_node_whose_cables_are_out_separates_itself(console: Console, lab: Lab
 
     assert "cluster.remove" in done.out
     assert sh(lab, NODE, "ls /etc/pve/nodes; test -e /etc/corosync/corosync.conf")[0] == 1
+
+
+def test_its_own_reboot_is_left_to_another_machine(
+    console: Console, operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
+    before = running(lab)
+    console("node.shutdown", NODE, "--plan", code=3)
+    console("cluster.remove", NODE, "--plan", code=2)
+
+    assert "run.resume" in console("node.reboot", NODE, "--yes", code=20).out
+    assert NODE not in running(lab).values()
+    changed(operator, tmp_path, "run.resume")
+
+    assert running(lab) == before
+
+
+def test_with_a_hosts_toml_a_node_begins_a_cluster_and_takes_another_in(
+    tmp_path_factory: pytest.TempPathFactory,
+) -> None:
+    def start() -> Lab:
+        return Lab.up(tmp_path_factory.mktemp("blank"), nodes=2, blank=True, block=free_block(FIRST_BLOCK), tied=True)
+
+    lab = shared("console-blank", start)
+    lab.exec("pve01", ["sh", "-c", f"cat >{FILE}"], stdin=made())
+    key = lab.exec("pve01", ["cat", "/root/.ssh/id_rsa.pub"])[1]
+    lab.exec("pve02", ["tee", "-a", "/root/.ssh/authorized_keys"], stdin=key)
+    assert states(typed(lab, "pve01", "python3", FILE, "cluster.status", "--json")) == ["not-clustered"]
+    listed = "".join(f'[clusters.new.nodes.{one.name}]\naddress = "{one.address(0)}"\n' for one in lab.spec.members)
+    lab.exec("pve01", ["sh", "-c", "mkdir /etc/pvefleet && cat >/etc/pvefleet/hosts.toml"], stdin=listed.encode())
+
+    for words in (("cluster.trust",), ("cluster.create", "new", "pve01"), ("cluster.join", "pve02")):
+        ran = typed(lab, "pve01", "python3", FILE, *words, "--yes")
+        assert ran.exit == 0, ran.out + ran.err
+
+    assert states(typed(lab, "pve01", "python3", FILE, "cluster.status", "--json")) == ["online"] * 2
