@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from pvefleet.cluster.verdict import MET, Verdict, lost, unmet
 from pvefleet.core.finding import Finding
+from pvefleet.core.node import LOCALLY
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.next_boot import age
 from pvefleet.findings.reboots import KERNEL_WAITS
@@ -23,8 +24,11 @@ def kernel_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 def asked_from(facts: ClusterFacts, node: str) -> bool:
     """Do we stand on the node, or come through it?"""
-    seen = next((one.next_boot for one in facts.seen if one.name == node), None)
-    return bool(seen and seen.value and seen.value.asked_from_here)
+    return any(
+        one.via == LOCALLY or (one.next_boot and one.next_boot.value and one.next_boot.value.asked_from_here)
+        for one in facts.seen
+        if one.name == node
+    )
 
 
 def watched(facts: ClusterFacts, *, node: str) -> Verdict:
