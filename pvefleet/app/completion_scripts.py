@@ -49,8 +49,9 @@ function __complete_pvefleet
         __fish_complete_path (commandline --current-token)
     end
 end
+# fish brings some for a fab of long ago, and loads them at the first use: have that behind us, to erase them
+complete --do-complete 'fab --list-format=' >/dev/null
 for program in fab inv pvefleet
-    # fish brings some for a fab of long ago
     complete --erase $program
     complete --command $program --no-files --arguments '(__complete_pvefleet)'
 end

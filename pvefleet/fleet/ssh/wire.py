@@ -75,4 +75,5 @@ def request(argv: tuple[str, ...], seconds: float, *, sudo: bool = False) -> Req
     mark = f"<{secrets.token_hex(16)}>"
     limit = f"{max(seconds, _SHORTEST):.3f}"
     wrapped = (*(SUDO if sudo else ()), "/bin/sh", "-c", _OUTER, "pvefleet", limit, _INNER, mark, *argv)
-    return Request(shlex.join(wrapped), mark.encode(), seconds)
+    # A backslash stands outside the quotes: inside them fish alone would take it for an escape.
+    return Request(shlex.join(wrapped).replace("\\", r"'\\'"), mark.encode(), seconds)
