@@ -195,7 +195,12 @@ def test_a_dead_nodes_guests_are_told_of_until_they_run_elsewhere(operator: Oper
     recovered = ha.until(lambda ran: "pve03" not in {row["node"] for row in ran.document["services"]})
     assert {row["sid"] for row in recovered.document["services"]} == ha.sids
     places = {row["sid"]: row["node"] for row in recovered.document["services"]}
-    assert places == {row["sid"]: row["target"] for row in foretold if row["under_ha"]}
+    # One that would be stuck has no target: its reason names the node that the manager chooses all the same.
+    assert places == {
+        row["sid"]: row["target"] or row["why"].removesuffix(" has no copy of its disks")
+        for row in foretold
+        if row["under_ha"]
+    }
     assert recovered.document["last_failover"]["source"] == "pve03"
 
 
