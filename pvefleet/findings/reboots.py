@@ -24,7 +24,7 @@ UPGRADE_REMOVES_PROXMOX = Kind(
     "an upgrade would remove Proxmox VE",
     "apt would solve a conflict by removing proxmox-ve, and with it what runs the guests. A package source is missing, "
     "or one too many is there.",
-    "See which package is in its way. On {subject}: apt -s full-upgrade",
+    "See which package is in its way. On {subject}: apt update; apt -s full-upgrade",
 )
 
 UPGRADE_IS_MAJOR = Kind(
@@ -32,7 +32,7 @@ UPGRADE_IS_MAJOR = Kind(
     "an upgrade would bring another major release",
     "A major release of Proxmox VE or Ceph has a guide of its own, with checks before and steps in between.",
     "Follow that guide, or have the package sources name the release that runs. Which ones they are, on {subject}: apt "
-    "policy pve-manager ceph-common",
+    "update; apt policy pve-manager ceph-common",
 )
 
 PACKAGES_HALF_DONE = Kind(

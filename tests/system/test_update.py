@@ -63,6 +63,10 @@ def test_an_upgrade_that_removes_proxmox_moves_nobody(operator: Operator, lab: L
     assert operator.fab("node.reboot", NODE, "--update", "--plan").exit == 3
     assert (running(lab), ha.boots()) == (before, boots)
 
+    offer(lab, NODE, MINOR)
+    assert lab.exec(NODE, ["apt-get", "update"])[0] == 0
+    assert operator.fab("node.reboot", NODE, "--update", "--plan").exit == 0
+
 
 def test_a_dpkg_that_was_killed_is_mended_and_the_run_goes_on(
     operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
