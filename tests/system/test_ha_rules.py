@@ -33,6 +33,9 @@ class Shop:
     def file(self, name: str) -> str:
         return self._lab.exec("pve01", ["cat", f"/etc/pve/ha/{name}.cfg"])[1].decode()
 
+    def owner(self, vmid: int) -> str:
+        return self._lab.exec("pve01", ["sh", "-c", f"ls /etc/pve/nodes/*/*/{vmid}.conf"])[1].decode().split("/")[4]
+
     def moves_to(self, node: str) -> None:
         end = time.monotonic() + SETTLE_SECONDS
         while self._lab.exec(node, ["test", "-e", "/etc/pve/local/lxc/105.conf"])[0] != 0:
@@ -56,8 +59,12 @@ def test_a_guest_comes_under_ha_follows_its_rule_and_leaves_both(shop: Shop) -> 
 
     planned = shop.fab("ha.add-rule", "shop", "--guests", "105", "--prefer", "pve02", "--plan")
     assert re.search(r"^105 .* pve02 ", planned.out, re.M), planned.out
+    foretold = shop.fab("ha.what-if", "--add-rule", "shop", "--guests", "105", "--prefer", "pve02", "--json").document
     shop.fab("ha.add-rule", "shop", "--guests", "105", "--prefer", "pve02", "--yes")
     shop.moves_to("pve02")
+    for row in foretold["guests"]:
+        assert shop.owner(row["vmid"]) == row["target"]
+    assert [row["vmid"] for row in foretold["guests"] if row["fate"] == "moves"] == [105]
 
     refused = shop.fab("ha.add-rule", "pair", "--guests", "103,105", "--together", "--yes", exit_=3)
     assert "HAV-E-0036" in refused.err
