@@ -130,16 +130,17 @@ def history(entries: Iterable[Entry]) -> History:
     """Return what the entries mean for the steps.
 
     A refusal or pause that follows an intent of the same epoch takes that intent back: the node has run nothing.
+    Of the nodes only those that act have the intent. Where they are off now, that it is done or stuck tells the same.
     """
     intents: dict[str, set[int]] = {}
     ended: set[str] = set()
     for entry in (one for one in entries if one.step):
-        if entry.phase == Phase.INTENT:
+        if entry.phase in (Phase.INTENT, Phase.DONE, Phase.STUCK):
             intents.setdefault(entry.step, set()).add(entry.epoch)
             ended.discard(entry.step)
         elif entry.phase in (Phase.REFUSED, Phase.PAUSED):
             intents.get(entry.step, set()).discard(entry.epoch)
-        elif entry.phase in ENDED:
+        if entry.phase in ENDED:
             ended.add(entry.step)
     acted = frozenset(step for step, epochs in intents.items() if epochs)
     return History(acted - ended, acted, frozenset(ended))

@@ -103,6 +103,9 @@ def test_a_whole_line_that_is_no_entry_is_an_error() -> None:
         ([entry(1, "a", Phase.INTENT), entry(2, "a", Phase.DONE)], set(), {"a"}, {"a"}),
         ([entry(1, "a", Phase.ALREADY)], set(), set(), {"a"}),
         ([entry(1, "a", Phase.INTENT), entry(2, "a", Phase.STUCK)], {"a"}, {"a"}, set()),
+        # The node that acted is off, and with it the intent.
+        ([entry(2, "a", Phase.DONE)], set(), {"a"}, {"a"}),
+        ([entry(2, "a", Phase.STUCK)], {"a"}, {"a"}, set()),
         # The node refused to run it: the intent is taken back.
         ([entry(1, "a", Phase.INTENT), entry(2, "a", Phase.REFUSED)], set(), set(), set()),
         # An earlier attempt did act; what a later one was refused changes nothing about that.
