@@ -28,6 +28,7 @@ from pvefleet.ha.stranded import READS, Stranded, stranded, widening
 
 _UNTIL_STARTED = 300.0
 """Seconds. The manager takes a guest up within a round or two, and its new node has to start it."""
+_UNTIL_CLEARED = 120.0
 _SUMMARIES = {
     KEEP: "put {} back under HA",
     RESTART: "start {} anew",
@@ -185,7 +186,26 @@ def _back(premise: Premise, now: HaSettings | None) -> Step:
     """Return the step that has HA keep the guest running. Nothing takes it back: nobody wants the error again."""
     back = HaGuest(premise.sid, premise.shown, now, replace(premise.before, state=STARTED))
     step = change((back,), through=premise.through, id=_BACK, title=f"have HA keep {premise.shown} running")
-    return replace(step, within=_UNTIL_STARTED, undo=None)
+    # run.undo and run.clean come here without having waited for the step before.
+    cleared = partial(obeyed, sid=premise.sid, state="") if now is None else partial(_no_error, sid=premise.sid)
+    return replace(
+        step,
+        gate=(*step.gate, cleared),
+        patience=_UNTIL_CLEARED,
+        done=(*step.done, partial(_taken_up, sid=premise.sid)),
+        within=_UNTIL_STARTED,
+        undo=None,
+    )
+
+
+def _taken_up(facts: ClusterFacts, *, sid: str) -> Verdict:
+    service = ha_view(facts, membership(facts)).services.get(sid)
+    return MET if service and service.state != STOPPED else unmet(f"the HA manager has not taken {sid} up yet")
+
+
+def _no_error(facts: ClusterFacts, *, sid: str) -> Verdict:
+    service = ha_view(facts, membership(facts)).services.get(sid)
+    return unmet(f"the HA manager still has {sid} in state error") if service and service.state == "error" else MET
 
 
 def forgotten(facts: ClusterFacts, *, sid: str) -> Verdict:
