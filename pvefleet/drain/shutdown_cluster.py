@@ -207,6 +207,7 @@ class ShutdownCluster(Procedure[Premise]):
             yield site_steps.shutdown_step(group, premise.boots, force=self.stop_rest, gate=gate, key=self.key)
 
     def _off(self, premise: Premise) -> Iterator[Step]:
+        yield _until_off(site_steps.idle_step(premise.boots), premise)
         left = [name for turn in premise.turns for name in turn]
         for number, turn in enumerate(premise.turns, 1):
             yield site_steps.off_step(str(number), turn, tuple(left), premise.boots)

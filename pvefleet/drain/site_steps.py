@@ -133,6 +133,26 @@ def _start(guest: SiteGuest, key: str) -> Command:
     return Command(guest.node, argv, BEGIN_SECONDS, note=f"{program} start {guest.vmid}", queued=queued)
 
 
+def idle_step(boots: Boots) -> Step:
+    """Return the last look at all nodes. After it, one that is silent may be one that was switched off."""
+    idle = (
+        partial(site_checks.all_answer, nodes=tuple(boots)),
+        partial(site_checks.nothing_runs, nodes=tuple(boots), boots=boots),
+        site_checks.watchdogs_released,
+    )
+    return Step(
+        id="idle",
+        title="see every node answer, and run nothing",
+        reads=OFF_READS,
+        gate=idle,
+        patience=_TASKS_END,
+        act=(),
+        done=idle,
+        within=_OFF,
+        once=True,
+    )
+
+
 def off_step(name: str, nodes: Sequence[str], left: Sequence[str], boots: Boots) -> Step:
     """Return the step that switches *nodes* off, side by side.
 
@@ -142,7 +162,8 @@ def off_step(name: str, nodes: Sequence[str], left: Sequence[str], boots: Boots)
         left: all that are still on before it, these included.
         boots: each node's boot id.
     """
-    all_there = (partial(site_checks.all_answer, nodes=left),) if len(left) == len(boots) else ()
+    stay = tuple(node for node in left if node not in nodes)
+    all_there = (partial(site_checks.all_answer, nodes=stay),) if len(left) == len(boots) else ()
     end = Command(nodes[-1], ("/bin/sh", "-c", _CLOSE, "pvefleet-close"), _SECONDS, note="note the end of the run")
     return Step(
         id=f"off/{name}",

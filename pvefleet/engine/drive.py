@@ -137,6 +137,7 @@ def drive(lane: Lane, history: History) -> Generator[Effect, Any, Stopped | None
     """
     over = history.acted | history.ended
     wanted = [step for step in lane.steps if not (step.until and step.until in over)]
+    wanted = [step for step in wanted if not (step.once and step.id in history.ended)]
     # The world decides about ended steps as well. Nothing acts between them: one look serves all of them.
     reads = Reads().union(*(step.reads for step in wanted if step.id in history.ended))
     facts: ClusterFacts | None = None
@@ -176,8 +177,8 @@ def _one(step: Step, ahead: Reads, *, begun: bool) -> Generator[Effect, Any, Sto
     for pause in _PAUSES:
         if not gate.met and step.patience:
             gate = yield Await(step, pause)
-            # What was in the way may have done it.
-            if gate.met and first_unmet(step.done, (yield Observe(step, reads, recent=True))).met:
+            # What was in the way may have done it, and by that have closed the gate for good.
+            if (gate.met or gate.final) and first_unmet(step.done, (yield Observe(step, reads, recent=True))).met:
                 yield Record(step, Phase.ALREADY)
                 return None
         if not gate.met:

@@ -112,6 +112,7 @@ class Step:
         until: id of the later step that puts back what this one sets for a time; empty for a lasting change.
         standing: is it for a time, although no later step puts it back? ``run.clean`` does so by the undo.
         mends: is it there for what an earlier attempt may have left? It is told of only where there is such a thing.
+        once: does it only see what later steps make untrue? Then the journal says whether it is done, not the world.
         atomic: is it done or as if never tried, and complete without the steps around it? A run that has got no further
             than through such steps is over, and keeps nobody out.
     """
@@ -136,6 +137,7 @@ class Step:
     until: str = ""
     standing: bool = False
     mends: bool = False
+    once: bool = False
     atomic: bool = False
 
 

@@ -267,6 +267,9 @@ def test_killed_at_any_moment_it_goes_off_and_comes_back_as_it_was(tmp_path: Pat
 
     def check(stage: SiteStage, moment: int) -> None:
         report = take_up(stage.process("two"), ShutdownCluster)
+        if report is None:
+            # The last node ends the run itself, three seconds before it goes off.
+            stage.pass_time(3)
         if report is None and not stage.is_dark:
             assert running(stage) == HOME, moment
             return

@@ -54,7 +54,7 @@ BREAKS: dict[str, dict[str, Break]] = {
     "off/2": {"nothing_runs": at_work, "watchdogs_released": lambda stage: stage.cluster.armed.add("pve03")},
     "up/without": {"all_answer": off_by_itself},
 }
-BEFORE = {"down/2": "down/without", "off/1": "down/1", "off/2": "off/1", "up/without": "together"}
+BEFORE = {"down/2": "down/without", "off/1": "idle", "off/2": "off/1", "up/without": "together"}
 
 
 @pytest.mark.parametrize("step", BREAKS)
@@ -85,3 +85,23 @@ def test_without_this_gate_it_would_have_gone_on(tmp_path: Path, step: str, gate
         acted = {event.step for event in process.events if event.phase == "intent"}
         assert broken
         assert (step in acted) is bool(dropped)
+
+
+@pytest.mark.parametrize("node", ["pve01", "pve03"])
+def test_a_node_that_falls_silent_before_the_last_look_keeps_all_others_on(tmp_path: Path, node: str) -> None:
+    """Nobody has seen that nothing runs there."""
+    stage = site(tmp_path)
+    process = stage.process("one")
+    plan = planned(process, SHUTDOWN)
+
+    def spoil(_: int) -> None:
+        if any(event.step == "down/1" and event.phase == "done" for event in process.events):
+            stage.world.kill(node)
+
+    process.at_moment = spoil
+    report = runs.start(plan, process.site(), RUN)
+
+    assert [(one.id, one.why) for one in report.steps if one.phase == "refused"] == [
+        ("idle", f"{node} does not answer")
+    ]
+    assert not [line for _, line in stage.asked if "poweroff" in line]

@@ -85,12 +85,14 @@ class DrainStage(FailoverStage):
         held: guests that HA finds no other node for.
         stays_down: nodes that do not come back from a reboot.
         down_with: guests that ran when their node went down, with it.
+        leaving: guests on their way, each with the node where its task runs.
     """
 
     dead: set[str] = field(default_factory=set)
     held: set[str] = field(default_factory=set)
     stays_down: set[str] = field(default_factory=set)
     down_with: list[tuple[str, int]] = field(default_factory=list)
+    leaving: dict[int, str] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         """Write what reboots a node."""
@@ -105,6 +107,21 @@ class DrainStage(FailoverStage):
     def manager(self) -> dict[str, dict[str, object]]:
         """What the HA manager has written."""
         return self.cluster.ha.manager
+
+    def migrate(self, vmid: int, source: str, target: str) -> None:
+        """A guest is on its way for a second, and its task is seen for so long."""
+
+        def arrives() -> None:
+            del self.leaving[vmid]
+            self.place(vmid, source, target)
+            self.world[source].overrides["detached-tasks"] = (0, self._tasks(source), "")
+
+        self.leaving[vmid] = source
+        self.later(1.0, arrives)
+
+    def _tasks(self, name: str) -> str:
+        moves = (f"task guest-{vmid}\nunit active\nsaid\n" for vmid, node in self.leaving.items() if node == name)
+        return FailoverStage._tasks(self, name) + "".join(moves)
 
     def place(self, vmid: int, source: str, target: str) -> None:
         """A guest has gone, and runs there as it did."""
@@ -207,7 +224,7 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
     elif argv[0] == "systemd-run":
         stage.later(3.0, partial(stage.goes_down, name, again=argv[-1] == "reboot"))
     elif argv[0] in ("qm", "pct") and argv[1] == "migrate":
-        stage.later(1.0, partial(stage.place, int(argv[2]), name, argv[3]))
+        stage.migrate(int(argv[2]), name, argv[3])
     elif argv[0] in ("qm", "pct") and argv[1] in ("shutdown", "start"):
         guests = stage.world[name].vms if argv[0] == "qm" else stage.world[name].containers
         guests[int(argv[2])] = "running" if argv[1] == "start" else "stopped"
