@@ -18,6 +18,7 @@ from tests.support.world import WorldNode
 
 ROUND = 10.0
 """Seconds between two rounds of the HA manager."""
+_MOVING = "task guest-{}\nunit active\nsaid\n"
 BOOT = 60.0
 """Seconds for which a node is away that reboots."""
 
@@ -114,13 +115,16 @@ class DrainStage(FailoverStage):
         def arrives() -> None:
             del self.leaving[vmid]
             self.place(vmid, source, target)
-            self.world[source].overrides["detached-tasks"] = (0, self._tasks(source), "")
+            answers = self.world[source].overrides
+            if "detached-tasks" in answers:
+                code, tasks, error = answers["detached-tasks"]
+                answers["detached-tasks"] = (code, tasks.replace(_MOVING.format(vmid), ""), error)
 
         self.leaving[vmid] = source
         self.later(1.0, arrives)
 
     def _tasks(self, name: str) -> str:
-        moves = (f"task guest-{vmid}\nunit active\nsaid\n" for vmid, node in self.leaving.items() if node == name)
+        moves = (_MOVING.format(vmid) for vmid, node in self.leaving.items() if node == name)
         return FailoverStage._tasks(self, name) + "".join(moves)
 
     def place(self, vmid: int, source: str, target: str) -> None:
