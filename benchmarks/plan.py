@@ -36,7 +36,7 @@ class Plan:
 
 def thorough(report: Callable[[str], None]) -> Plan:
     """The run whose results are kept."""
-    return Plan((3, 4, 5, 32, 16), 5, 240.0, time.monotonic() + _SECONDS, report)
+    return Plan((3, 4, 5, 32, 16), 5, 120.0, time.monotonic() + _SECONDS, report)
 
 
 def quick(report: Callable[[str], None]) -> Plan:
