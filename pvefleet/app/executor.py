@@ -148,7 +148,7 @@ class FleetExecutor(Executor):
         named = words or hosts
         if task.gone:
             inventory, gone = with_unlisted(inventory, named or "")
-        # Whoever has to name the node may be about to end it: none that is called nearly so is suggested then.
+        # Whoever has to name the node may be about to end it: no other that is called nearly so is suggested.
         by_name = partial(select, guess=task.targets is Targets.ANY)
         cluster, chosen = choose(inventory, named, task.targets, usage(task), by_name)
         if words and hosts and set(by_name(inventory, hosts.split(","))) != set(chosen):

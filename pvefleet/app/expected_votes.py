@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from pvefleet.app.keep_expected_votes import KeptVotes
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import key_of
+from pvefleet.core.node_name import hint_at
 from pvefleet.evidence.expected_votes import Expected, RestoreExpected
 from pvefleet.fleet.fleet import Fleet
 
@@ -30,12 +31,12 @@ def expected(
 
 def stated_off(fleet: Fleet, off: Sequence[str]) -> tuple[tuple[str, str], ...]:
     """Return each node that is stated to be off, and how that is known, from ``--off NODE=HOW``."""
-    stated = []
+    stated, names = [], [entry.name for entry in fleet.entries]
     for one in off:
         typed, _, how = one.partition("=")
         node = key_of(typed, fleet.entries)
-        if node not in {entry.name for entry in fleet.entries}:
-            raise UsageError(f"--off {node}: hosts.toml lists no such node")
+        if node not in names:
+            raise UsageError(f"--off {node}: hosts.toml lists no such node", hint=hint_at(node, names))
         if not how.strip():
             raise UsageError(f"--off {node} does not say how it is known", hint=f"--off {node}='its console is dark'")
         stated.append((node, how.strip()))

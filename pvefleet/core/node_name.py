@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 
 def node_name(host_name: str) -> str:
@@ -30,3 +31,22 @@ def same_host(one: str, other: str) -> bool:
     """May two host names be one machine's? Capitals do not count, as in DNS, and a domain only where both have one."""
     one, other = one.lower(), other.lower()
     return one == other or (node_name(one) == node_name(other) and not ("." in one and "." in other))
+
+
+def hint_at(typed: str, known: Iterable[str]) -> str:
+    """Return what to say of a name that no node has: the one node that it is a slip for, else all that there are.
+
+    No other node is suggested, however near its name: ``pve2`` is a slip for pve02, ``pve04`` none for pve03.
+    """
+    names = list(known)
+    slips = [name for name in names if _is_slip(typed, name)]
+    return f"did you mean {slips[0]}?" if len(slips) == 1 else f"known: {', '.join(names)}"
+
+
+def _is_slip(typed: str, name: str) -> bool:
+    """Are the numbers the same, and the letters but for one too few or too many, or two in the wrong order?"""
+    numbers, others = ([int(run) for run in re.findall("[0-9]+", one)] for one in (typed, name))
+    short, long = sorted((re.sub("[^a-z]", "", one.lower()) for one in (typed, name)), key=len)
+    dropped = (long[:at] + long[at + 1 :] for at in range(len(long)))
+    swapped = (long[:at] + long[at + 1] + long[at] + long[at + 2 :] for at in range(len(long) - 1))
+    return numbers == others and short in {long, *dropped, *swapped}

@@ -8,6 +8,7 @@ from typing import Any
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import key_of
 from pvefleet.core.node import Node
+from pvefleet.core.node_name import hint_at
 from pvefleet.core.remote_files import script
 from pvefleet.corosync.link_findings import AddressAnswers, parse_addresses, parse_link
 from pvefleet.fleet.fleet import Fleet
@@ -52,7 +53,7 @@ def by_cluster_name(fleet: Fleet, addresses: Mapping[str, str]) -> dict[str, str
     keys = {name: key_of(name, fleet.entries) for name in addresses}
     unknown = [name for name, key in keys.items() if key not in names]
     if unknown:
-        raise UsageError(f"{unknown[0]} is not a node of {fleet.cluster}", hint=f"its nodes: {', '.join(names)}")
+        raise UsageError(f"{unknown[0]} is not a node of {fleet.cluster}", hint=hint_at(unknown[0], names))
     if len(set(keys.values())) < len(keys):
         raise UsageError(f"one node is named twice: {', '.join(keys)}")
     return {names[keys[name]]: address for name, address in addresses.items()}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import key_of
+from pvefleet.core.node_name import hint_at
 from pvefleet.fleet.fleet import Fleet
 
 
@@ -11,5 +12,5 @@ def target(fleet: Fleet, name: str) -> str:
     """Return the name in hosts.toml of the node that takes a guest."""
     names, key = [entry.name for entry in fleet.entries], key_of(name, fleet.entries)
     if key not in names:
-        raise UsageError(f"hosts.toml lists no {name} in this cluster", hint=f"nodes: {', '.join(names)}")
+        raise UsageError(f"hosts.toml lists no {name} in this cluster", hint=hint_at(name, names))
     return key

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import key_of
+from pvefleet.core.node_name import hint_at
 from pvefleet.evidence.liveness_monitor import LivenessMonitor, Monitored
 from pvefleet.fleet.fleet import Fleet
 
@@ -90,5 +91,5 @@ def _listed(fleet: Fleet, option: str, name: str, question: str = "") -> str:
     names, key = [entry.name for entry in fleet.entries], key_of(name, fleet.entries)
     if key not in names:
         what = f"hosts.toml lists no {name} in this cluster" if name else question
-        raise UsageError(f"--{option}: {what}", hint=f"nodes: {', '.join(names)}")
+        raise UsageError(f"--{option}: {what}", hint=hint_at(name, names))
     return key

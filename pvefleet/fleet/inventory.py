@@ -20,7 +20,7 @@ from pvefleet.core.inventory import (
     PasswordSource,
     meant,
 )
-from pvefleet.core.node_name import names_in_cluster
+from pvefleet.core.node_name import hint_at, names_in_cluster
 from pvefleet.fleet.addresses import check_port, parse_endpoint
 from pvefleet.fleet.hosts_schema import (
     BmcTable,
@@ -72,7 +72,7 @@ def select(inventory: Inventory, names: Sequence[str], *, guess: bool = True) ->
     Args:
         names: node names, as :func:`~pvefleet.core.inventory.meant` takes them, and ``@group``; blanks around them
             and empty ones are dropped.
-        guess: may the node that is called nearly so be suggested? Never for a command that could end it.
+        guess: may another node that is called nearly so be suggested? Never for a command that could end it.
 
     Raises:
         UsageError: a name is unknown, or several nodes', or names were given and none is left.
@@ -83,7 +83,7 @@ def select(inventory: Inventory, names: Sequence[str], *, guess: bool = True) ->
     for name in (given.strip() for given in names):
         if name.startswith("@"):
             if name[1:] not in groups:
-                hint = _other_name(name[1:] if guess else "", groups, "@")
+                hint = _other_name(name[1:], groups, "@", guess=guess)
                 raise UsageError(f"there is no group {name} in {inventory.path}", hint=hint)
             wanted.update((member, nodes[member]) for member in groups[name[1:]])
         elif name:
@@ -105,14 +105,15 @@ def _unknown_node(name: str, nodes: Iterable[str], groups: Iterable[str], *, gue
         return f"{name} is a cluster or a group: write @{name}"
     if "@" in name or ":" in name:
         return "only names of hosts.toml are taken; user, address and port stand there"
-    return _other_name(name if guess else "", nodes, "")
+    return _other_name(name, nodes, "", guess=guess)
 
 
-def _other_name(name: str, known: Iterable[str], sign: str) -> str:
-    known = list(known)
-    listed = ", ".join(sign + other for other in known)
-    guess = similar(name, known).replace("did you mean ", f"did you mean {sign}")
-    return guess or (f"known: {listed}" if listed else "hosts.toml has none")
+def _other_name(name: str, known: Iterable[str], sign: str, *, guess: bool = True) -> str:
+    names = [sign + other for other in known]
+    if not names:
+        return "hosts.toml has none"
+    hint = hint_at(sign + name, names)
+    return (guess and hint.startswith("known") and similar(sign + name, names)) or hint
 
 
 def _parse(path: Path) -> dict[str, Any]:

@@ -13,6 +13,7 @@ from pvefleet.cluster.ha_status import RuleKind
 from pvefleet.cluster.ha_view import HaView
 from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.node_name import hint_at
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.guest_inventory import Guest
 from pvefleet.guests.guest_list import choose
@@ -190,8 +191,7 @@ def known_nodes(facts: ClusterFacts, names: Sequence[str]) -> list[str]:
     nodes = _cluster_nodes(facts)
     strange = [name for name in names if name not in nodes]
     if strange:
-        known = ", ".join(sorted(set(nodes.values())))
-        raise UsageError(f"the cluster has no node {strange[0]}", hint=f"known: {known}")
+        raise UsageError(f"the cluster has no node {strange[0]}", hint=hint_at(strange[0], sorted(set(nodes.values()))))
     return [nodes[name] for name in names]
 
 

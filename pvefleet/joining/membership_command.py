@@ -13,6 +13,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.standing_checks import cluster_conf, silent, without_newcomers
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.inventory import NodeEntry
+from pvefleet.core.node_name import hint_at
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.joining.candidates import candidates, with_own_address
@@ -145,6 +146,6 @@ def _refuse_unknown(fleet: Fleet) -> None:
         if name in members:
             raise UsageError(f"{name} is in the cluster, and not in hosts.toml", hint="add it there first")
         if name not in folders:
-            known = ", ".join(entry.name for entry in fleet.entries if entry.endpoint.host)
+            hint = hint_at(name, (entry.name for entry in fleet.entries if entry.endpoint.host))
             more = "nothing is left of one in the cluster" if copies else "nobody says whether the cluster has one"
-            raise UsageError(f"there is no node {name!r} in hosts.toml, and {more}", hint=f"known: {known}")
+            raise UsageError(f"there is no node {name!r} in hosts.toml, and {more}", hint=hint)

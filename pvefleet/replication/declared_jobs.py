@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.node_name import hint_at
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_list import universe
@@ -96,7 +97,7 @@ def _wanted(
     for entry in entries:
         unknown = [node for node in entry.nodes if view.nodes is not None and node not in view.nodes]
         if unknown:
-            raise UsageError(f"{unknown[0]} is no node of the cluster")
+            raise UsageError(f"{unknown[0]} is no node of the cluster", hint=hint_at(unknown[0], view.nodes or ()))
         selection = everybody.select(parse(entry.guests))
         if selection.unsure:
             vmid, term = selection.unsure[0]

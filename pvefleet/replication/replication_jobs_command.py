@@ -8,6 +8,7 @@ from unicodedata import category
 
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import key_of
+from pvefleet.core.node_name import hint_at
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.toml_file import read_toml
 from pvefleet.guests.replication_jobs import JobSettings
@@ -101,7 +102,7 @@ def _entry(fleet: Fleet, where: str, row: dict[str, Any]) -> Declaration:
 def _node(fleet: Fleet, name: str) -> str:
     key, names = key_of(name, fleet.entries), [entry.name for entry in fleet.entries]
     if key not in names:
-        raise UsageError(f"hosts.toml lists no node {name!r}", hint=f"nodes: {', '.join(names)}")
+        raise UsageError(f"hosts.toml lists no node {name!r}", hint=hint_at(name, names))
     return key
 
 

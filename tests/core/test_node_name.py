@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.core.node_name import node_name, same_host
+from pvefleet.core.node_name import hint_at, node_name, same_host
 
 
 @pytest.mark.parametrize(
@@ -30,3 +30,23 @@ def test_capitals_never_tell_machines_apart_and_a_domain_only_does_where_both_ha
     one: str, other: str, may_be: bool
 ) -> None:
     assert (same_host(one, other), same_host(other, one)) == (may_be, may_be)
+
+
+@pytest.mark.parametrize("typed", ["pve2", "PVE-02", "pev02", "pv02", "pvee002"])
+def test_a_slip_of_the_keys_is_answered_with_its_node(typed: str) -> None:
+    assert hint_at(typed, ["pve01", "pve02", "pve20"]) == "did you mean pve02?"
+
+
+@pytest.mark.parametrize(
+    ("typed", "known"),
+    [
+        ("pve04", ["pve01", "pve03"]),
+        ("pve", ["pve01"]),
+        ("pve12", ["pve21"]),
+        ("pbs02", ["pve02"]),
+        ("node-c", ["node-a", "node-b"]),
+        ("rack1", ["racka1", "rackb1"]),
+    ],
+)
+def test_what_may_be_another_nodes_name_is_answered_with_all(typed: str, known: list[str]) -> None:
+    assert hint_at(typed, known) == f"known: {', '.join(known)}"

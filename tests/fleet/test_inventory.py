@@ -231,8 +231,14 @@ class TestSelect:
             select(inventory, typed)
         assert hint in caught.value.hint
 
-    @pytest.mark.parametrize("typed", ["pve1", "@rak"])
+    @pytest.mark.parametrize("typed", ["pve03", "pvx01", "@rick"])
     def test_a_command_that_could_end_a_node_suggests_no_other(self, inventory: Inventory, typed: str) -> None:
         with pytest.raises(UsageError) as caught:
             select(inventory, [typed], guess=False)
         assert caught.value.hint.startswith("known: ")
+
+    @pytest.mark.parametrize(("typed", "meant"), [("pve2", "pve02"), ("@rak", "@rack")])
+    def test_but_it_names_the_one_that_was_mistyped(self, inventory: Inventory, typed: str, meant: str) -> None:
+        with pytest.raises(UsageError) as caught:
+            select(inventory, [typed], guess=False)
+        assert caught.value.hint == f"did you mean {meant}?"

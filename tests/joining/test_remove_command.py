@@ -38,6 +38,9 @@ def test_any_other_name_is_no_node() -> None:
     with pytest.raises(UsageError, match="and nothing is left of one") as refused:
         remove(asked(world, "pve4"), dead=False, off=())
     assert refused.value.hint == "known: pve01, pve02, pve03"
+    with pytest.raises(UsageError, match="and nothing is left of one") as refused:
+        remove(asked(world, "pve3"), dead=False, off=())
+    assert refused.value.hint == "did you mean pve03?"
 
     for node in world.nodes.values():
         node.pmxcfs = "hung"

@@ -51,7 +51,8 @@ def test_a_target_may_be_typed_as_a_host_name() -> None:
     ("options", "why", "hint"),
     [
         ({"guest": "web01"}, "no number of a guest", "fab guest.list"),
-        ({"target": "pve09"}, "hosts.toml lists no node 'pve09'", "nodes: pve01, pve02"),
+        ({"target": "pve09"}, "hosts.toml lists no node 'pve09'", "known: pve01, pve02"),
+        ({"target": "pve2"}, "hosts.toml lists no node 'pve2'", "did you mean pve02?"),
         ({"schedule": "*/60"}, "not a calendar event", "for every hour write *:00"),
         ({"schedule": "2015-10-21"}, "never comes", "explain-schedule"),
         ({"rate": "0"}, "from 1 on", ""),
