@@ -1,4 +1,4 @@
-"""What the agent costs the node that writes the black box for all: the others have less to do."""
+"""What the agent costs a node in a whole round: it writes the black box for all once, and is read in other turns."""
 
 from __future__ import annotations
 
@@ -13,44 +13,67 @@ from pvefleet.agent.installation import UNIT
 from pvefleet.facts.black_box import FOLDER
 
 _PERIOD = 300.0
-# Five minutes of the timer: twenty ticks, of which one is due. Every process counts, also those that nobody waits for.
-_TICKS = f"""\
-import ctypes, os, pathlib, subprocess
+_TICKS = 20
+"""Of the timer, in that time."""
+# Every process counts, also those that nobody waits for.
+_TIMER = f"""\
+import ctypes, os, subprocess, sys
 PR_SET_CHILD_SUBREAPER = 36
 ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
-box = pathlib.Path("{FOLDER}/blackbox.zip")
-before = box.stat().st_mtime
-os.utime("{FOLDER}/begun", (0, 0))
-for _ in range(20):
+for _ in range(int(sys.argv[1])):
     subprocess.run(["/bin/sh", "{FOLDER}/if-due"], check=True)
-assert box.stat().st_mtime > before, "the box was not written"
 try:
     while True:
         os.wait()
 except ChildProcessError:
     print(sum(os.times()[2:4]))
 """
+# What logins have taken is added to sshd's own time once they are over; what they leave behind, to that of PID 1.
+_LOGINS = """\
+sshd=$(systemctl show -p MainPID --value ssh)
+while pgrep -P "$sshd" >/dev/null; do sleep 0.1; done
+echo $(($(cut -d ' ' -f 14-17 /proc/$sshd/stat | tr ' ' +) + $(cut -d ' ' -f 16,17 /proc/1/stat | tr ' ' +)))
+"""
+_HERTZ = 100
 
 
 def measure(lab: Lab, _folder: Path, plan: Plan) -> Findings:
-    """Install it, play its timer on the first node, and take it away again."""
-    size = len(lab.names)
+    """Install it, play the timers until every node has had its turn, and take it away again."""
+    size, watched = len(lab.names), lab.names[0]
     plan.report(f"the agent on {size} nodes")
     _fab(lab, "node.install")
     try:
         for name in lab.names:
             lab.exec(name, ["systemctl", "stop", f"{UNIT}.timer", f"{UNIT}.service"])
-        sample = Sample(tuple(_seconds(lab) for _ in range(min(3, plan.rounds))))
+        costs = dict(_period(lab, watched) for _ in lab.names)
     finally:
         _fab(lab, "node.uninstall")
-    rows = (Row("processor time in five minutes", sample, f"sh {FOLDER}/if-due"),)
-    remark = "On the node that reads the cluster for all. Not counted: what systemd, corosync and pmxcfs do for it."
-    goal = at_most(f"{size} nodes: the agent takes at most 1 % of a processor", 100 * sample.median / _PERIOD, 1, " %")
+    if len(costs) < size:
+        raise BenchError(f"only {', '.join(costs)} had a turn")
+    share = 100 * sum(costs.values()) / (size * _PERIOD)
+    own, command = costs.pop(watched), f"sh {FOLDER}/if-due"
+    rows = (Row("its own turn", Sample((own,)), command), Row("another's turn", Sample(tuple(costs.values())), command))
+    remark = "One node's processor time in five minutes. Not counted: what systemd, corosync and pmxcfs do for it."
+    goal = at_most(f"{size} nodes: the agent takes at most 1 % of a processor", share, 1, " %")
     return Findings((Table(f"The agent on {size} nodes", rows, remark=remark),), (goal,))
 
 
-def _seconds(lab: Lab) -> float:
-    status, out, err = lab.exec(lab.names[0], ["python3", "-ISc", _TICKS], timeout=120)
+def _period(lab: Lab, watched: str) -> tuple[str, float]:
+    """Let five minutes pass; return whose turn it was, and how many seconds of a processor they have cost a node."""
+    writer = next(name for name in lab.names if _number(lab, name, "cat", f"{FOLDER}/turn") == 0)
+    written = ("stat", "-c", "%.Y", f"{FOLDER}/blackbox.zip")
+    box, logins = _number(lab, watched, *written), _number(lab, watched, "sh", "-c", _LOGINS)
+    lab.exec(writer, ["touch", "-d", "@0", f"{FOLDER}/begun"])
+    if writer != watched:
+        _number(lab, writer, "python3", "-ISc", _TIMER, "1")
+    timer = _number(lab, watched, "python3", "-ISc", _TIMER, str(_TICKS))
+    if _number(lab, watched, *written) <= box:
+        raise BenchError(f"{writer} has not written the box of {watched}")
+    return writer, timer + (_number(lab, watched, "sh", "-c", _LOGINS) - logins) / _HERTZ
+
+
+def _number(lab: Lab, node: str, *argv: str) -> float:
+    status, out, err = lab.exec(node, argv, timeout=120)
     if status:
         raise BenchError((out + err).decode(errors="replace").strip())
     return float(out.split()[-1])

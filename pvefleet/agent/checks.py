@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from pvefleet.core.fingerprint import in_another
 from pvefleet.facts.black_box import LastCopy, LastGuest, LastSeen
@@ -19,8 +19,14 @@ SECTIONS = (
 
 
 def keepers(facts: ClusterFacts) -> tuple[str, ...]:
-    """Return the nodes that keep a box of this cluster, in the order in which they take their turn to write it."""
+    """Return the nodes that keep a box of this cluster."""
     return tuple(one.name for one in facts.seen if one.agent and not in_another(one.fingerprint, facts.fingerprint))
+
+
+def turns(keepers: Sequence[str], writer: str) -> dict[str, int]:
+    """Return how many others come before each of them in writing the next box. Whoever has written this one is last."""
+    first = keepers.index(writer) + 1 if writer in keepers else 0
+    return {name: (at - first) % len(keepers) for at, name in enumerate(keepers)}
 
 
 def well_read(facts: ClusterFacts) -> Iterator[LastSeen]:

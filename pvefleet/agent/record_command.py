@@ -38,10 +38,11 @@ def record(fleet: Fleet) -> AgentReport:
     packed = recording.packed(look, rpo_seconds=fleet.policy.rpo_seconds)
     gists = {one.node: one.line for one in checks.well_read(facts)}
     about, shared = {"sha256": hashlib.sha256(packed).hexdigest(), "last_seen": gists}, _contacts(fleet, facts)
+    turns = checks.turns(keepers, fleet.stands_on)
     argv = ("python3", "-ISB", "-c", getsource(black_box_on_node) + _CALL, FOLDER)
 
     def hand_over(node: Node) -> AgentRow:
-        files = {**shared, "turn": f"{keepers.index(node.name)}\n"}
+        files = {**shared, "turn": f"{turns[node.name]}\n"}
         # The timer here has noted when it began: a membership that has formed since is still to be written down.
         files |= {} if node.name == fleet.stands_on else {"begun": ""}
         said = node.run(argv, timeout=_SECONDS, stdin=json.dumps(about | {"files": files}).encode() + b"\n" + packed)
