@@ -13,7 +13,8 @@ from typing import Any
 from invoke import Collection
 from invoke.exceptions import Exit
 from invoke.parser.argument import Argument
-from invoke.parser.context import to_flag
+from invoke.parser.context import ParserContext, to_flag
+from invoke.parser.parser import Parser
 
 from pvefleet.app.task import NODE_ARGUMENT, FleetTask, report_error
 from pvefleet.app.task_list import lists, show_list
@@ -165,6 +166,16 @@ def prepare(program: Any, tasks: Collection) -> None:
     except PvefleetError as error:
         report_error(error)
         raise Exit(code=int(error.exit_code)) from error
+    program._make_parser = lambda: parser_for(program.argv, program.collection, program.initial_context)
+
+
+def parser_for(tokens: Sequence[str], tasks: Collection, core: ParserContext | None = None) -> Parser:
+    """Return a parser that knows the tasks in *tokens* alone: Invoke's own copies the options of all, at each start."""
+    typed = " ".join(tokens)
+    named = {
+        name: aliases for name, aliases in tasks.task_names.items() if any(one in typed for one in (name, *aliases))
+    }
+    return Parser([ParserContext(name, aliases, tasks[name].get_arguments()) for name, aliases in named.items()], core)
 
 
 def prepare_stock(module: str, tasks: Collection) -> None:

@@ -174,7 +174,7 @@ def _prune(closed: str) -> str:
     """Return the shell text that lets go of old runs that are over, with a few processes for thousands of them."""
     return f"""\
 [ ! -d {BASE}/runs ] || (
-  cd {BASE}/runs && ls -r | tail -n +{KEPT + 1} | sed 's|$|/journal|' |
+  cd {BASE}/runs && set -- * && [ $# -gt {KEPT} ] && ls -r | tail -n +{KEPT + 1} | sed 's|$|/journal|' |
     xargs -r -d '\\n' grep -lsE {shlex.quote(closed)} -- | sed 's|/journal$||' | xargs -r -d '\\n' rm -rf --
 ) 2>/dev/null || true
 """
