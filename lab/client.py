@@ -65,6 +65,7 @@ class Lab:
         prefix: str = "pve",
         scale: float = 0.25,
         ha: bool = True,
+        haste: float = 1.0,
         tied: bool = False,
         report: Callable[[str], None] = lambda _line: None,
     ) -> Lab:
@@ -81,13 +82,14 @@ class Lab:
             prefix: what node names start with.
             scale: factor on the emulated delays.
             ha: put sample guests under HA, where the lab has no more than 8 nodes.
+            haste: HA's rounds and the scheduler's passes come so many times as often as that says.
             tied: end the lab when this process ends, however it ends.
             report: is told each step in a line.
 
         Raises:
             LabError: something is missing on this machine, a lab is running there, or it did not come up.
         """
-        spec = LabSpec(nodes, pve, blank, guests, token, block, prefix, scale, ha)
+        spec = LabSpec(nodes, pve, blank, guests, token, block, prefix, scale, ha, haste)
         host.check()
         base = rootfs.ensure(spec.suite, rootfs.cache_dir(), report)
         folder = StateDir(Path(state_dir).absolute())

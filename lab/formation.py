@@ -41,6 +41,8 @@ def corosync_conf(spec: LabSpec, *, version: int = 1) -> str:
     interfaces = [line for link in LINKS for line in ("  interface {", f"    linknumber: {link}", "  }")]
     # At corosync's own pace of 20 a second, the join messages of 32 nodes alone take all of two cores, for ever.
     join = [f"  join: {_JOIN_PER_NODE * spec.nodes}"] if spec.nodes > SMALL else []
+    # After each message the token goes round 30 times before it rests: with hasty daemons, a quarter of all the work.
+    rests = ["  seqno_unchanged_const: 3"] if spec.haste > 1 else []
     lines = [
         "logging {",
         "  debug: off",
@@ -63,6 +65,7 @@ def corosync_conf(spec: LabSpec, *, version: int = 1) -> str:
         *join,
         "  link_mode: passive",
         "  secauth: on",
+        *rests,
         f"  token: {spec.token_ms}",
         "  token_coefficient: 0",
         "  version: 2",
@@ -132,6 +135,7 @@ def node_record(spec: LabSpec, machine: Machine, authorized_key: str) -> dict[st
         "date_skew": 0.0,
         "ping_ms": None,
         "ha_scale": spec.ha_scale,
+        "haste": spec.haste,
         "token": spec.token_ms,
         "spare": not spec.protects,
         "peers": [{"name": node.name, "links": [node.address(link) for link in LINKS]} for node in spec.members],

@@ -69,6 +69,7 @@ class LabSpec:
         prefix: what the nodes' names start with.
         scale: factor on the delays that the emulated commands copy from genuine clusters.
         ha: are sample guests under HA? Never in a blank lab or one of more than `SMALL` nodes.
+        haste: HA's rounds and the scheduler's passes come so many times as often as `scale` says; no limit changes.
     """
 
     nodes: int = 3
@@ -80,6 +81,7 @@ class LabSpec:
     prefix: str = "pve"
     scale: float = 0.25
     ha: bool = True
+    haste: float = 1.0
 
     def __post_init__(self) -> None:
         """Refuse what cannot work before anything is touched.

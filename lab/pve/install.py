@@ -120,6 +120,8 @@ def _install_system(root: Path, node: dict[str, Any], commands: Sequence[str], r
     _write(root / "etc/machine-id", f"{uuid.uuid4().hex}\n")
     _write(root / "etc/hosts", _hosts(node.get("peers") or [node]))
     _install_commands(root, (*SYSTEM_COMMANDS, *commands))
+    # Every process loads its locale: from one file and not from twelve, a small one takes a quarter less.
+    _in_root(root, ["localedef", "--add-to-archive", "--replace", "/usr/lib/locale/C.utf8"])
     _in_root(root, ["chpasswd", "--crypt-method", "SHA512"], f"root:{root_password}\n")
 
 

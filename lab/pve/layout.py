@@ -46,6 +46,7 @@ class NodeSettings:
         date_skew: seconds added by the emulated `date`; 0.0 means the real `date` is used.
         ping_ms: round trip time the emulated `ping` prints; None means the real `ping` is used.
         ha_scale: factor on the seconds HA takes; 1.0 is a genuine node.
+        haste: HA's rounds and the scheduler's passes come so many times as often as the scales say.
         token: corosync's token timeout in ms that `pvecm create` gives its cluster; 3000 is corosync's own.
     """
 
@@ -58,6 +59,7 @@ class NodeSettings:
     ping_ms: float | None = None
     ha_scale: float = 1.0
     token: int = 3000
+    haste: float = 1.0
 
     @classmethod
     def load(cls, path: Path = NODE_JSON) -> NodeSettings:
@@ -73,4 +75,5 @@ class NodeSettings:
             ping_ms=data.get("ping_ms"),
             ha_scale=float(data.get("ha_scale", data.get("scale", 1.0))),
             token=data.get("token", 3000),
+            haste=float(data.get("haste", 1.0)),
         )

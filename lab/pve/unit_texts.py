@@ -115,6 +115,8 @@ ConditionPathExists=/etc/corosync/corosync.conf
 [Service]
 # No real-time priority, unlike on a machine of its own: one that spins for some seconds would starve all others.
 ExecStartPost=-/bin/sh -c "chrt -a -o -p 0 $MAINPID; ls /proc/$MAINPID/task | xargs -r renice -n -10 -p"
+# Linux shares the processor among sessions first, and every login is one.
+ExecStartPost=-/bin/sh -c "echo -10 >/proc/$MAINPID/autogroup"
 """
 
 UNITS["pvescheduler.service"] = """\

@@ -30,7 +30,7 @@ class Crm:
 
     def __init__(self, settings: NodeSettings, rounds: Rounds, files: Files) -> None:
         self._settings, self._rounds, self._files = settings, rounds, files
-        self._timing = Timing(settings.ha_scale)
+        self._timing = Timing(settings.ha_scale, settings.haste)
         self._state = WAIT
         self._lock = self._lock_of("ha_manager_lock")
         self._agent_locks: dict[str, Lock] = {}
@@ -142,7 +142,7 @@ class Crm:
         manager.status["timestamp"] = int(time.time())
         self._files.write_manager_status(manager.status)
         self._empty_rounds = 0 if self._wanted() else self._empty_rounds + 1
-        if self._empty_rounds > IDLE_MANAGER_ROUNDS:
+        if self._empty_rounds > IDLE_MANAGER_ROUNDS * self._timing.haste:
             self.log("cluster had no service configured for 90 rounds, going idle.")
             self._leave_office(SLAVE)
             self._lock.release()

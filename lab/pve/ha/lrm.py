@@ -203,7 +203,7 @@ class Agent:
             return self._timing.busy_round
         mine = any(self._name in (one["node"], one.get("target")) for one in status.get("service_status", {}).values())
         self._idle_rounds = 0 if mine or self.busy else self._idle_rounds + 1
-        if self._idle_rounds > IDLE_AGENT_ROUNDS:
+        if self._idle_rounds > IDLE_AGENT_ROUNDS * self._timing.haste:
             self._node.log("node had no service configured for 60 rounds, going idle.")
             self._let_go()
             self._enter(WAIT)

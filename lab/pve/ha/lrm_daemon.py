@@ -28,7 +28,7 @@ class Lrm:
 
     def __init__(self, settings: NodeSettings, rounds: Rounds, files: Files) -> None:
         self._settings, self._rounds, self._files = settings, rounds, files
-        self._timing = Timing(settings.ha_scale)
+        self._timing = Timing(settings.ha_scale, settings.haste)
         lock = files.root / "priv/lock" / f"ha_agent_{settings.name}_lock"
         self._lock = Lock(lock, self._timing.lock, rounds.log)
         self._watchdog = Watchdog(rounds.log)

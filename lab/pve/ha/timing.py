@@ -7,19 +7,23 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """All in seconds, for a node whose lags are the genuine ones times `scale`."""
+    """All in seconds, for a node whose lags are the genuine ones times `scale`.
+
+    Rounds come `haste` times as often as that; what a node may miss before it is reset or fenced stays as long.
+    """
 
     scale: float = 1.0
+    haste: float = 1.0
 
     @property
     def busy_round(self) -> float:
         """From one round of a master or an active agent to the next."""
-        return 10.0 * self.scale
+        return 10.0 * self.scale / self.haste
 
     @property
     def idle_round(self) -> float:
         """From one round of everybody else to the next."""
-        return 5.0 * self.scale
+        return 5.0 * self.scale / self.haste
 
     @property
     def watchdog(self) -> float:

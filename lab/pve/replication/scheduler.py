@@ -18,7 +18,8 @@ _MINUTE = 60.0
 
 def main(_argv: list[str]) -> int:
     """Run until told to end. A minute is as long as the node's scale says."""
-    period = max(1.0, _MINUTE * NodeSettings.load().scale)
+    settings = NodeSettings.load()
+    period = max(1.0, _MINUTE * settings.scale / settings.haste)
     worker = 0
     while True:
         time.sleep(period - time.time() % period)
