@@ -19,6 +19,11 @@ pytest.register_assert_rewrite("tests.lab.pve.holding", "tests.support")
 
 IN_CI = bool(os.environ.get("CI"))
 
+_MEMORY = "/dev/shm"
+"""Stages write and replace thousands of small files: on a disk that takes a good part of their time."""
+
+_SAMPLED = 5
+
 _failed_in: dict[str, str] = {}
 """The first test of each file that has failed in this run."""
 
@@ -41,7 +46,20 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the options that the Makefile gives."""
     parser.addoption("--every-moment", action="store_true", help="kill procedures at each of their moments")
+    parser.addoption("--sample", action="store_true", help=f"run one of {_SAMPLED} tests that are marked as sweeps")
     parser.addoption("--again", action="store_true", help="run those tests alone that have failed last time")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_cmdline_main() -> Generator[None, int, int]:
+    """End with pytest's own exit code: a process that has loaded the tasks ends with that of the last command line."""
+    code = int(pytest.ExitCode.INTERNAL_ERROR)
+    try:
+        code = yield
+        return code
+    finally:
+        if (ending := sys.modules.get("pvefleet.views.ending")) is not None:
+            ending.earn(int(code))
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -54,10 +72,20 @@ def pytest_configure(config: pytest.Config) -> None:
             del os.environ[name]
         sys.addaudithook(stay_here)
     os.environ.pop("PYTHONUNBUFFERED", None)
+    if "TMPDIR" not in os.environ and has_room(_MEMORY):
+        os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", _MEMORY)
     if config.getoption("--every-moment"):
         from tests.support.swept import take_all
 
         take_all()
+
+
+def has_room(folder: str) -> bool:
+    """Can the tests' files lie there? Some of them are programs."""
+    if not os.access(folder, os.W_OK):
+        return False
+    found = os.statvfs(folder)
+    return not found.f_flag & os.ST_NOEXEC and found.f_bavail * found.f_frsize > 4 * 2**30
 
 
 def stay_here(event: str, arguments: tuple[Any, ...]) -> None:
@@ -71,20 +99,26 @@ def stay_here(event: str, arguments: tuple[Any, ...]) -> None:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Leave out what ``--again`` does not ask for. A file whose tests go on from one another stays whole."""
+    """Leave out what ``--again`` or ``--sample`` do not ask for. A file of chained tests stays whole."""
+    left_out: list[pytest.Item] = []
     if config.getoption("--again"):
         assert config.cache is not None
         failed = set(config.cache.get("cache/lastfailed", {}))
         chained = {_file(item.nodeid) for item in items if item.get_closest_marker("chained")}
         failed |= {file for file in map(_file, failed) if file in chained}
         left_out = [item for item in items if not {item.nodeid, _file(item.nodeid)} & failed]
-        config.hook.pytest_deselected(items=left_out)
-        items[:] = [item for item in items if item not in left_out]
+    elif config.getoption("--sample"):
+        sweeps = [item for item in items if item.get_closest_marker("sweep")]
+        left_out = [item for at, item in enumerate(sweeps) if at % _SAMPLED]
+    config.hook.pytest_deselected(items=left_out)
+    gone = set(left_out)
+    items[:] = [item for item in items if item not in gone]
 
 
 def pytest_collection_finish() -> None:
-    """Keep ten thousand collected tests out of every search for garbage."""
+    """Keep ten thousand collected tests out of every search for garbage, and search rarely."""
     gc.freeze()
+    gc.set_threshold(20_000)
 
 
 def _file(nodeid: str) -> str:
@@ -108,10 +142,10 @@ def killed(where: str) -> Counter[str]:
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
-    """End the lab that the last tests have shared, where any did; a worker hands over how many it has killed."""
-    labs = sys.modules.get("tests.support.labs")
-    if labs is not None:
-        labs.end()
+    """End the processes that tests have shared, where any did; a worker hands over how many it has killed."""
+    for name in ("labs", "forked"):
+        if (module := sys.modules.get(f"tests.support.{name}")) is not None:
+            module.end()
     if hasattr(session.config, "workeroutput"):
         session.config.workeroutput["killed"] = {where: dict(killed(where)) for where in _KILLED}
 

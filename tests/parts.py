@@ -3,7 +3,8 @@
 ``python -m tests.parts usual`` is ``make test``; without a word it runs the parts, with ``3`` one of them, and with
 ``count`` it says how many there are. All run, whichever fails.
 
-Labs wait for corosync most of the time. What needs none runs beside them, with the processor time that they leave.
+Labs wait for corosync much of the time. What needs none runs beside them, with the processor time that they leave;
+unless it has limits in real seconds.
 Labs side by side can starve each other, and what has only their leavings more so: a test that fails in company is run
 again on its own, and that verdict counts.
 """
@@ -28,13 +29,13 @@ LAB = ("-m", BEYOND_STORIES, "-n", LABS, "--no-loadscope-reorder", "--durations"
 BY_FILE, BY_TEST = (*LAB, "loadfile"), (*LAB, "worksteal")
 # They wait for limits of time most of the while, and nobody watches quorum there.
 WAITING = tuple(option if option != LABS else str(2 * int(LABS)) for option in BY_TEST)
-# Some of them wait, too: one more than there are cores keeps all of these busy.
-IN_MEMORY = ("-n", str((os.cpu_count() or 1) + 1), "--dist", "worksteal")
-MOMENTS = ("-m", "not lab and not alone", "--every-moment", *IN_MEMORY, "--timeout", "3600")
+IN_MEMORY = ("-n", str(os.cpu_count() or 1), "--dist", "worksteal")
+MOMENTS = ("-m", "not lab and not clocked and not alone", "--every-moment", *IN_MEMORY, "--timeout", "3600")
+_CLOCKED = "clocked and not lab and not alone"
 # Runs only while nobody else wants the processor, and writes down apart what has failed. Linux shares the processor
 # among sessions first, and each node of a lab has its own: so this is one, too, with the least share.
 _LAST = 'echo 19 >/proc/self/autogroup 2>/dev/null; exec chrt --idle 0 "$@"'
-_APART = ("-o", "cache_dir=.pytest_cache/beside")
+_APART = ("-o", "cache_dir=.pytest_cache/beside", "-o", "timeout=600")
 BESIDE = ("/bin/sh", "-c", _LAST, "beside", sys.executable, "-m", "pytest", *_APART)
 
 
@@ -71,6 +72,11 @@ class Part:
         """Whether it measures, and nothing may run beside it."""
         return "alone" in self.options
 
+    @property
+    def patient(self) -> bool:
+        """Whether it does with the processor time that others leave."""
+        return not (self.on_labs or self.timed or _CLOCKED in self.options)
+
 
 def _system(*names: str) -> tuple[str, ...]:
     return tuple(f"tests/system/test_{name}.py" for name in names)
@@ -78,7 +84,7 @@ def _system(*names: str) -> tuple[str, ...]:
 
 _EDITS, _STEPS = _system("faults_in_edits"), _system("killed_at_every_step")
 _OF_CLUSTERS = tuple(f"tests/{room}" for room in ("joining", "corosync", "certificates", "evidence", "engine"))
-_OF_GUESTS = tuple(f"tests/{room}" for room in ("snapshots", "replication", "failover", "views"))
+_OF_GUESTS = tuple(f"tests/{room}" for room in ("guests", "snapshots", "replication", "failover", "views"))
 PARTS: tuple[Part, ...] = (
     Part("the lab behaves as Proxmox VE does", ("tests/lab", "tests/fleet")),
     Part("reports, guests and replication, also with nodes dead, cut off, frozen or hung", ("tests/system",)),
@@ -139,13 +145,20 @@ def _with_mark(mark: str) -> tuple[str, ...]:
     return tuple(str(path.relative_to(ROOT)) for path in files if f"pytest.mark.{mark}" in path.read_text())
 
 
+def _by_lab(file: str) -> tuple[bool, bool, str]:
+    """Stories that have a lab of their own come first; those that share one follow each other: none starts twice."""
+    text = (ROOT / file).read_text()
+    return "shared(" in text or "indirect=True" in text, "test_ha import" in text, file
+
+
 USUAL: tuple[Part, ...] = (
     Part(
         "each command that changes something, by its own story on a lab",
-        _with_mark("story"),
+        tuple(sorted(_with_mark("story"), key=_by_lab, reverse=True)),
         ("-m", "story", *BY_FILE[2:]),
     ),
-    Part("all that needs no lab", ("tests",), ("-m", "not lab and not alone", *IN_MEMORY)),
+    Part("all that needs no lab", ("tests",), ("-m", "not lab and not clocked and not alone", "--sample", *IN_MEMORY)),
+    Part("what waits in real seconds", _with_mark("clocked"), ("-m", _CLOCKED, "-n", "4", "--dist", "worksteal")),
     Part("what is timed", _with_mark("alone"), ("-m", "alone")),
 )
 """What every change waits for."""
@@ -181,14 +194,14 @@ def run_beside(part: Part, running: list[subprocess.Popen[bytes]]) -> bool:
 
 
 def run_all(parts: Sequence[Part]) -> bool:
-    """Run parts: those that need a lab one after another, beside them what needs none, and last what is timed."""
-    on_labs = [part for part in parts if part.on_labs]
-    others = [part for part in parts if on_labs and not part.on_labs and not part.timed]
+    """Run parts: one after another those that cannot wait, beside them those that can, and last what is timed."""
+    first = [part for part in parts if not part.patient and not part.timed]
+    others = [part for part in parts if first and part.patient]
     running: list[subprocess.Popen[bytes]] = []
     with ThreadPoolExecutor(1) as beside:
         started = [(part, beside.submit(run_beside, part, running)) for part in others]
         try:
-            well = {part: run(part) for part in on_labs}
+            well = {part: run(part) for part in first}
             well |= {part: done.result() or run_again(part, *_APART) for part, done in started}
         except BaseException:
             for _, later in started:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -18,7 +19,7 @@ from pvefleet.snapshots.lists_command import list_copies, list_guests
 from pvefleet.status.command import cluster_status
 from tests.support.fixes import objection
 from tests.support.fleets import fleet_of
-from tests.support.forked import Command
+from tests.support.forked import Ran, pvefleet
 from tests.support.replication_world import ReplicationWorld
 from tests.support.world import NOW
 
@@ -100,11 +101,23 @@ def test_a_node_whose_pmxcfs_hangs_does_not_overwrite_its_last_word(world: Repli
     assert [one.node for one in checks.well_read(world.facts(*checks.SECTIONS))] == ["pve01", "pve03"]
 
 
+@pytest.mark.parametrize(
+    ("writer", "next_ones"),
+    [("pve01", "pve02 pve03 pve01"), ("pve03", "pve01 pve02 pve03"), ("", "pve01 pve02 pve03")],
+    ids=["the first", "the last", "a workstation"],
+)
+def test_the_nodes_take_turns(writer: str, next_ones: str) -> None:
+    turns = checks.turns(("pve01", "pve02", "pve03"), writer)
+
+    assert turns == {name: at for at, name in enumerate(next_ones.split())}
+
+
+Command = Callable[..., Ran]
+
+
 @pytest.fixture(scope="module")
-def command(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Command]:
-    made = Command({"HOME": str(tmp_path_factory.mktemp("home"))})
-    yield made
-    made.close()
+def command(tmp_path_factory: pytest.TempPathFactory) -> Command:
+    return partial(pvefleet, HOME=str(tmp_path_factory.mktemp("home")))
 
 
 WORDS = {"snapshot.config": ("100", "base"), "ha.what-if": ("--lost", "pve02")}

@@ -155,6 +155,7 @@ FISH = 'fab completion fish | source; complete -C "$argv[1]"'
         ("fish", FISH, ["pve01\npve02\n", "--to=pve02\n", "pve01=\n", "hosts.toml\n"]),
     ],
 )
+@pytest.mark.clocked
 def test_a_shell_asks_the_program(environment: Environment, shell: str, script: str, answers: list[str]) -> None:
     found = shutil.which(shell)
     if found is None:

@@ -12,6 +12,7 @@ import pytest
 from fabfile import ns
 from pvefleet.app.task_list import SUBJECTS, lists, task_list
 from pvefleet.core.errors import UsageError
+from tests.support.forked import pvefleet
 from tests.support.presented import present
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -30,7 +31,10 @@ def first_line(task: str) -> str:
 
 @pytest.mark.parametrize("task", [*WORDS, "cluster.status"])
 def test_a_task_that_takes_words_shows_its_help_without_them(task: str) -> None:
-    assert first_line(task) in helped("-m", "pvefleet", task, "--help")
+    ran = pvefleet(task, "--help")
+
+    assert (ran.exit, ran.err) == (0, "")
+    assert first_line(task) in ran.out
 
 
 @pytest.mark.parametrize("program", ["fab", "inv"])

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable
+from functools import partial
 
 import pytest
 
 from fabfile import ns
-from tests.support.forked import Command, Ran
+from tests.support.forked import Ran, pvefleet
+
+Command = Callable[..., Ran]
 
 HOSTS = """\
 [clusters.one.nodes.pve01]
@@ -52,13 +55,11 @@ CODES = {task: code for code, tasks in WITHOUT_ARGUMENTS.items() for task in tas
 
 
 @pytest.fixture(scope="module")
-def command(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Command]:
+def command(tmp_path_factory: pytest.TempPathFactory) -> Command:
     folder = tmp_path_factory.mktemp("home")
     (folder / "hosts.toml").write_text(HOSTS)
     places = {"HOME": folder, "PVEFLEET_HOSTS": folder / "hosts.toml", "PVEFLEET_STATE": folder / "state"}
-    made = Command({name: str(place) for name, place in places.items()})
-    yield made
-    made.close()
+    return partial(pvefleet, **{name: str(place) for name, place in places.items()})
 
 
 def first_line(ran: Ran) -> str:

@@ -20,6 +20,8 @@ from tests.support.fleets import fleet_of
 from tests.support.terminal import Terminal, standard_error, terminal
 from tests.support.world import World
 
+pytestmark = pytest.mark.clocked
+
 ROOT = Path(__file__).resolve().parents[2]
 WAITS = "pve01, pve03 answered; waiting for pve02"
 

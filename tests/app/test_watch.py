@@ -22,6 +22,8 @@ from pvefleet.facts import recording
 from pvefleet.facts.section import Section
 from tests.support.replication_world import ReplicationWorld
 
+pytestmark = pytest.mark.clocked
+
 ROOT = Path(__file__).resolve().parents[2]
 LIMIT = 60.0
 

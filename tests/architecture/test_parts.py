@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from collections import Counter
@@ -34,9 +35,9 @@ def test_every_test_on_a_lab_is_in_one_part() -> None:
 
 
 def test_every_marked_test_is_run_usually() -> None:
-    usual = [collected("-m", part.argv[1], *part.files) for part in USUAL if part.on_labs or part.timed]
+    usual = [collected("-m", part.argv[1], *part.files) for part in USUAL if not part.patient]
 
-    assert sorted(collected("-m", "story or alone", "tests")) == sorted(chain(*usual))
+    assert sorted(collected("-m", "story or alone or (clocked and not lab)", "tests")) == sorted(chain(*usual))
 
 
 def test_no_other_folder_has_tests_on_a_lab() -> None:
@@ -56,3 +57,12 @@ def test_the_manual_names_them() -> None:
 def test_a_part_that_there_is_not_is_refused(word: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main([word]) == 2
     assert f"no part {word}: there are 1 to {len(PARTS)}" in capsys.readouterr().err
+
+
+def test_every_sweep_is_in_a_part_that_takes_all_of_it() -> None:
+    whole = [ROOT / file for part in PARTS if "--every-moment" in part.options for file in part.files]
+    files = [path for path in (ROOT / "tests").rglob("test_*.py") if path.parent.name not in ("architecture", "system")]
+    sweeps = [path for path in files if re.search(r"mark\.sweep|\bmoments\(|\bsweep\(", path.read_text())]
+
+    assert len(sweeps) > 30
+    assert [path for path in sweeps if path not in whole and path.parent not in whole] == []

@@ -105,3 +105,19 @@ def test_what_goes_on_where_a_test_has_failed_is_not_begun_and_its_file_is_run_a
     assert "1 failed, 2 passed, 1 error" in first.stdout
     assert "goes on where test_breaks_off should have ended" in first.stdout
     assert "3 passed, 1 deselected" in again.stdout
+
+
+def test_a_sample_leaves_out_sweeps_alone(tmp_path: Path) -> None:
+    sweeps = (
+        "import pytest\n@pytest.mark.sweep\n@pytest.mark.parametrize('gate', range(10))\ndef test_sweep(gate): pass"
+    )
+    source = f"{sweeps}\ndef test_other(): pass"
+
+    assert "3 passed, 8 deselected" in run_pytest(tmp_path, source, "--sample").stdout
+    assert "11 passed" in run_pytest(tmp_path, source).stdout
+
+
+def test_a_command_line_that_went_well_hides_no_failure(tmp_path: Path) -> None:
+    source = "from pvefleet.views import ending\ndef test(): ending.end_without_cleanup(); ending.earn(0); assert False"
+
+    assert run_pytest(tmp_path, source, PYTHONPATH=str(ROOT)).returncode == 1

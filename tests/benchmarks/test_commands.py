@@ -12,6 +12,8 @@ import pytest
 from benchmarks.commands import BenchError, Command, run
 from benchmarks.sampling import in_turns
 
+pytestmark = pytest.mark.clocked
+
 
 def shell(text: str, **options: object) -> Command:
     return Command(text, ["/bin/sh", "-c", text], **options)  # type: ignore[arg-type]

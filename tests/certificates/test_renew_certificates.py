@@ -94,6 +94,7 @@ def test_it_is_refused_where_it_could_not_end_well(tmp_path: Path, spoil: dict[s
     assert [why in one for one in refusals] == [True]
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("authority", [False, True])
 def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Path, authority: bool) -> None:
     procedure = RenewCertificates(authority=authority)

@@ -159,10 +159,12 @@ def undone(change: Change) -> Callable[[ConfStage, int], None]:
     return check
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_elsewhere_it_ends_as_if_undisturbed(change: Change, tmp_path: Path) -> None:
     sweep(change, tmp_path, resumed(change))
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_undone_elsewhere_it_is_as_it_was(change: Change, tmp_path: Path) -> None:
     sweep(change, tmp_path, undone(change))
 

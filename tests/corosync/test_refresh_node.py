@@ -112,6 +112,7 @@ def test_one_that_was_removed_is_refused(tmp_path: Path) -> None:
     assert f"CHG-E-0003:{SLEEPER}" in planned(stage.process("one")).report.refusals
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Path) -> None:
     def check(stage: ConfStage, moment: int) -> None:
         report = take_up(stage.process("two"), RefreshNode)
@@ -125,6 +126,7 @@ def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Pa
     branches.sweep(tmp_path, staged, start, check)
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_undone_it_is_left_as_it_then_is(tmp_path: Path) -> None:
     """The old file would only make corosync end again: nothing is put back, and nothing more is done."""
 
@@ -212,6 +214,7 @@ def test_every_gate_of_the_start_has_a_world_that_breaks_it(tmp_path: Path) -> N
     assert {name_of(check) for check in lane.steps[-1].gate} == set(BREAKS)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("gate", BREAKS)
 def test_without_this_gate_its_corosync_would_have_been_started(tmp_path: Path, gate: str) -> None:
     """The world is well until the node has the file, and broken before its start: only the gate stands in between."""

@@ -75,6 +75,7 @@ def test_the_next_node_is_touched_only_when_the_cluster_is_whole_again(stage: St
     assert whole_when_asked == [True, True, True]
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_elsewhere_it_ends_as_if_undisturbed(tmp_path: Path) -> None:
     nodes = ["pve01", "pve02", "pve03", "pve04"]
 
@@ -91,6 +92,7 @@ def test_killed_at_any_moment_and_resumed_elsewhere_it_ends_as_if_undisturbed(tm
     assert branches.sweep(tmp_path, lambda folder: Stage(folder, World(4), restarts), start, check) > 40
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_undone_no_other_node_is_touched(tmp_path: Path) -> None:
     """A restart cannot be taken back: undoing ends the run and gives up the lease, and nothing else happens."""
 
@@ -260,6 +262,7 @@ def test_every_gate_has_a_world_that_breaks_it(stage: Stage) -> None:
     assert set(gates(stage)) == set(BREAKS)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("gate", BREAKS)
 def test_without_this_gate_a_node_would_have_been_touched(tmp_path: Path, gate: str) -> None:
     """The world is well while the plan is made and broken before the first step: only the gate stands in between."""

@@ -124,6 +124,7 @@ def undone(stage: ConfStage, moment: int) -> None:
         assert stage.left_behind() == [], moment
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_elsewhere_it_ends_as_if_undisturbed(tmp_path: Path) -> None:
     sweep(tmp_path, resumed)
 
@@ -137,6 +138,7 @@ def test_nodes_with_different_versions_of_corosync_refuse_until_that_is_accepted
     assert [one.split(":")[0] for one in refusals] == ["EDT-E-0016"]
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_undone_elsewhere_it_is_as_it_was(tmp_path: Path) -> None:
     sweep(tmp_path, undone)
 
@@ -306,6 +308,7 @@ def test_every_gate_of_the_writing_step_has_a_world_that_breaks_it(tmp_path: Pat
     assert {name_of(check) for check in write.gate} == set(BREAKS) | TWICE_GUARDED
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("gate", BREAKS)
 def test_without_this_gate_the_file_would_have_been_written(tmp_path: Path, gate: str) -> None:
     """The world is well until every fallback is set, and broken before the edit: only the gate stands in between."""

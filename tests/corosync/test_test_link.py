@@ -23,7 +23,7 @@ NODE, LINK = "pve02", 1
 
 _NFT = """\
 #!/bin/sh
-table=$(dirname "$STAGE_ASKED")/table
+table=$STAGE_NODE/table
 case "$1 ${2:-}" in
 "-f -") cat >/dev/null; : >"$table" ;;
 "list table") [ -e "$table" ] ;;
@@ -33,7 +33,7 @@ esac
 """
 _SYSTEMD_RUN = """\
 #!/bin/sh
-units=$(dirname "$STAGE_ASKED")/units
+units=$STAGE_NODE/units
 mkdir -p "$units"
 for word in "$@"; do
   case $word in
@@ -137,6 +137,7 @@ HOWS: dict[str, tuple[Callable[..., RunReport], RunState]] = {
 }
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("sweep", HOWS)
 def test_killed_at_any_moment_the_link_is_back_in_the_end(tmp_path: Path, sweep: str) -> None:
     how, goal = HOWS[sweep]

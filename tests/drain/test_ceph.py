@@ -94,6 +94,7 @@ def _start(process: Process, procedure: Any) -> None:
     runs.start(planned_, process.site(), RUN)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("procedure", [Reboot(("pve02", "pve03")), Shutdown("pve02")], ids=lambda one: one.name)
 def test_killed_at_any_moment_and_resumed_no_flag_is_lost(tmp_path: Path, procedure: Any) -> None:
     def check(stage: DrainStage, moment: int) -> None:
@@ -108,6 +109,7 @@ def test_killed_at_any_moment_and_resumed_no_flag_is_lost(tmp_path: Path, proced
     branches.sweep(tmp_path, ceph_cluster, lambda process: _start(process, procedure), check)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("way", [runs.undo, runs.clean], ids=["undo", "clean"])
 @pytest.mark.parametrize("procedure", [Reboot(("pve02",)), Shutdown("pve02")], ids=lambda one: one.name)
 def test_given_up_at_any_moment_noout_is_taken_back(tmp_path: Path, procedure: Any, way: Any) -> None:

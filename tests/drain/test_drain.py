@@ -283,6 +283,7 @@ def test_maintenance_that_somebody_ends_meanwhile_is_told(stage: DrainStage) -> 
     assert running(stage)[100] != "pve02", "the others have left all the same"
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_everybody_has_left(tmp_path: Path) -> None:
     def begin(process: Process) -> None:
         procedure = Drain("pve02")

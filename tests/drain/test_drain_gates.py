@@ -78,6 +78,7 @@ def test_every_gate_has_a_world_that_breaks_it(tmp_path: Path) -> None:
     }
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(("step", "gate"), [(step, gate) for step, gates in BREAKS.items() for gate in gates])
 def test_without_this_gate_it_would_have_gone_on(tmp_path: Path, step: str, gate: str) -> None:
     for dropped in ("", gate):
@@ -130,6 +131,7 @@ def test_every_last_gate_has_a_world_that_breaks_it(tmp_path: Path, step: str) -
     assert {name_of(check) for check in steps[step].gate} == set(LAST if step.startswith("off") else LAST | WATCHED)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     ("step", "gate"), [*((step, gate) for step in GOING_DOWN for gate in LAST), ("reboot/pve02", "watched")]
 )

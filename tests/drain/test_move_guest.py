@@ -25,7 +25,7 @@ RUN = "20261121-032104-0001"
 
 _MANAGER = """\
 #!/bin/sh
-root=$(dirname "$STAGE_ASKED")/../..
+root=$STAGE_NODE/../..
 echo "ha-manager $*" >>"$STAGE_ASKED"
 echo "got crm command: $2 $3 $4" >>"$root/journal"
 if [ -s "$root/refuses" ]; then cat "$root/refuses" >>"$root/journal"; exit 0; fi
@@ -34,7 +34,7 @@ if [ "$lost" -gt 0 ]; then echo $((lost - 1)) >"$root/loses"; exit 0; fi
 echo "service '$3': state changed from 'started' to '$2'  (node = x, target = $4)" >>"$root/journal"
 touch "$root/begun"
 """
-_JOURNAL = '#!/bin/sh\ncat "$(dirname "$STAGE_ASKED")/../../journal"\n'
+_JOURNAL = '#!/bin/sh\ncat "$STAGE_NODE/../../journal"\n'
 
 
 def moves(stage: Stage, _name: str, argv: list[str]) -> None:
@@ -239,6 +239,7 @@ def test_a_node_in_maintenance_takes_none(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     ("how", "state", "node"), [(runs.resume, RunState.DONE, "pve03"), (runs.undo, RunState.UNDONE, "pve02")]
 )

@@ -202,6 +202,7 @@ def test_switched_off_it_is_empty_and_keeps_nobody_out(stage: DrainStage) -> Non
     assert running(stage) == HOME
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("procedure", [Reboot(("pve02",)), Shutdown("pve02")], ids=lambda one: one.name)
 def test_killed_at_any_moment_and_resumed_nobody_went_down_with_a_node(tmp_path: Path, procedure: Any) -> None:
     def begin(process: Process) -> None:

@@ -260,6 +260,7 @@ def test_with_a_node_missing_the_others_go_on_if_that_is_accepted(stage: SiteSta
     assert "pve03" in next(one.why for one in report.steps if one.id == "ha/arm"), "HA would start its guests twice"
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_it_goes_off_and_comes_back_as_it_was(tmp_path: Path) -> None:
     def begin(process: Process) -> None:
         planned = planning.plan(SHUTDOWN, process.site().observe(SHUTDOWN.reads), ())
@@ -287,6 +288,7 @@ def test_killed_at_any_moment_it_goes_off_and_comes_back_as_it_was(tmp_path: Pat
     branches.sweep(tmp_path, site, begin, check)
 
 
+@pytest.mark.sweep
 def test_a_start_killed_at_any_moment_ends_as_an_undisturbed_one(tmp_path: Path) -> None:
     def dark(folder: Path) -> SiteStage:
         stage = site(folder)

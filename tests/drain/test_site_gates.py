@@ -65,6 +65,7 @@ def test_every_gate_has_a_world_that_breaks_it(tmp_path: Path, step: str) -> Non
     assert {name_of(check) for check in steps[step].gate} == set(BREAKS[step])
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(("step", "gate"), [(step, gate) for step, gates in BREAKS.items() for gate in gates])
 def test_without_this_gate_it_would_have_gone_on(tmp_path: Path, step: str, gate: str) -> None:
     procedure, fresh = SITES[step]

@@ -157,6 +157,7 @@ def test_what_went_through_is_done_though_its_end_was_not_kept(stage: UpdateStag
     assert (stage.upgrades("pve02"), boots(stage)["pve02"]) == (1, 2)
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_each_is_upgraded_and_rebooted_once(tmp_path: Path) -> None:
     def begin(process: Process) -> None:
         runs.start(planning.plan(ONE, process.site().observe(ONE.reads), ()), process.site(), RUN)
@@ -210,6 +211,7 @@ def test_every_gate_has_a_world_that_breaks_it(stage: UpdateStage) -> None:
     }
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(("step", "gate"), [(step, gate) for step, gates in BREAKS.items() for gate in gates])
 def test_without_this_gate_it_would_have_acted(tmp_path: Path, step: str, gate: str) -> None:
     for dropped in ("", gate):

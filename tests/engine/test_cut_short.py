@@ -148,6 +148,7 @@ CHANGES = {
 }
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("whole", [False, True], ids=["script", "node"])
 @pytest.mark.parametrize("name", CHANGES)
 def test_cut_short_between_any_two_commands(tmp_path: Path, name: str, whole: bool) -> None:
@@ -176,6 +177,7 @@ def test_cut_short_between_any_two_commands(tmp_path: Path, name: str, whole: bo
         assert stage.left_behind() == [], at
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("whole", [False, True], ids=["script", "node"])
 def test_the_lowering_of_the_votes_cut_short_between_any_two_commands(tmp_path: Path, whole: bool) -> None:
     def staged(folder: Path) -> Stage:

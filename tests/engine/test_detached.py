@@ -19,6 +19,8 @@ from pvefleet.facts.section import Section
 from pvefleet.facts.sources import Answer, Answers
 from tests.support.world import World
 
+pytestmark = pytest.mark.clocked
+
 UPID = "UPID:pve04:000001D2:0009FD5B:6B01211B:clusterjoin::root@pam:"
 
 _SHIMS = {

@@ -248,6 +248,7 @@ def test_every_gate_has_a_world_that_breaks_it(tmp_path: Path, name: str) -> Non
     assert {name_of(check) for check in step.gate} == set(breaks) | set(place.covered)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(("name", "gate"), [(name, gate) for name, (_, breaks) in PLACES.items() for gate in breaks])
 def test_only_this_gate_keeps_the_step_from_being_taken(tmp_path: Path, name: str, gate: str) -> None:
     place, breaks = PLACES[name]
@@ -285,6 +286,7 @@ def test_every_gate_of_taking_an_edit_back_has_a_world_that_breaks_it(tmp_path: 
     assert {name_of(check) for check in write.undo.gate} == {*BACK, "everyone_read"}
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("gate", BACK)
 def test_only_this_gate_keeps_an_edit_from_being_taken_back(tmp_path: Path, gate: str) -> None:
     assert not taken_back(tmp_path / "guarded", "", BACK[gate])

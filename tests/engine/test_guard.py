@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import resource
 import subprocess
@@ -28,6 +29,8 @@ from pvefleet.engine.guard import (
 )
 from pvefleet.engine.procedure import REFUSED, Command, Queued
 from pvefleet.facts.certificates import AUTHORITY
+
+pytestmark = pytest.mark.clocked
 
 
 @pytest.mark.parametrize(
@@ -133,6 +136,28 @@ def test_what_came_up_before_is_written_down_whether_or_not_anything_is_done(tmp
     assert done.returncode == (Guard.PAUSED if paused else Guard.OK)
     written = [line for line in (run / "journal").read_text().splitlines() if line]
     assert written == ["one is done", "another is done", *([] if paused else ["begin a", "end a"])]
+
+
+def acted(folder: Path, command: Command) -> subprocess.CompletedProcess[str]:
+    (folder / "lease").write_text("run\t1\tme\n")
+    (folder / "runs" / "run").mkdir(parents=True)
+    script = act([Part((command,), "begin", "end")], nonce="7").replace(BASE, str(folder))
+    argv = ["/bin/sh", "-s", "--", "run", "1", "0.1"]
+    return subprocess.run(argv, input=script, capture_output=True, text=True, timeout=20, check=False)
+
+
+def test_nothing_is_run_while_another_command_acts_on_the_node(tmp_path: Path) -> None:
+    with (tmp_path / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        done = acted(tmp_path, Command("pve01", ("touch", f"{tmp_path}/ran"), 5.0))
+
+    assert (done.returncode, (tmp_path / "ran").exists()) == (Guard.BUSY, False)
+
+
+def test_a_command_is_ended_at_its_limit(tmp_path: Path) -> None:
+    done = acted(tmp_path, Command("pve01", ("sleep", "60"), 0.1))
+
+    assert (done.returncode, said(done.stdout, "7")) == (Guard.OK, {0: ("exit 124\n", False)})
 
 
 def test_queued_commands_are_begun_together_and_so_is_the_time_that_takes() -> None:

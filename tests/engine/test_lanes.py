@@ -284,6 +284,7 @@ def test_old_runs_that_are_over_go_and_open_ones_stay(tmp_path: Path) -> None:
         assert len(kept) == KEPT + 1
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_each_is_packed_once(tmp_path: Path) -> None:
     calm = staged(tmp_path / "calm", Crates())
     undisturbed = calm.process("one")

@@ -21,6 +21,8 @@ from pvefleet.facts import detached as facts
 from pvefleet.facts.detached import FOLDER, DetachedTask
 from pvefleet.facts.sources import Answer, Answers
 
+pytestmark = pytest.mark.clocked
+
 NONCE = "0a7c"
 MIDDLE = "it was stopped in the middle"
 

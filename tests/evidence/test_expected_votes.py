@@ -164,6 +164,7 @@ def moments_of(stage: Stage) -> int:
     return calm.moments
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_it_ends_the_same(tmp_path: Path) -> None:
     for moment in moments(moments_of(fresh(tmp_path / "calm"))):
         stage = fresh(tmp_path / f"killed-{moment}")
@@ -175,6 +176,7 @@ def test_killed_at_any_moment_and_resumed_it_ends_the_same(tmp_path: Path) -> No
         assert stage.asked in ([], [("pve01", "corosync-quorumtool -e 1")]), moment
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(("how", "goal"), [(runs.undo, RunState.UNDONE), (runs.clean, RunState.CLEANED)])
 def test_killed_at_any_moment_it_is_put_back_once_everybody_is_back_and_not_before(
     tmp_path: Path, how: Callable[..., RunReport], goal: RunState
@@ -200,6 +202,7 @@ def test_killed_at_any_moment_it_is_put_back_once_everybody_is_back_and_not_befo
             assert not copies.look(stage.process("four").site()).leases, moment
 
 
+@pytest.mark.sweep
 def test_the_putting_back_killed_at_any_moment_and_resumed_ends_the_same(tmp_path: Path) -> None:
     def well(folder: Path) -> Stage:
         stage = Stage(folder, World(3), votequorum)
@@ -248,6 +251,7 @@ def test_every_gate_has_a_world_that_breaks_it(stage: Stage) -> None:
     assert {name_of(check) for check in step.gate} == set(BREAKS)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("gate", BREAKS)
 def test_without_this_gate_the_votes_would_have_been_lowered(tmp_path: Path, gate: str) -> None:
     """The world is well while the plan is made, and broken before the step: only the gate stands in between."""

@@ -22,6 +22,8 @@ from pvefleet.fleet.fleet import Fleet
 from tests.support.vantage import Scripted
 from tests.support.world import World
 
+pytestmark = pytest.mark.clocked
+
 PING = "ping-0-0"
 REPLIES = ("0", "", "")
 

@@ -11,6 +11,8 @@ import pytest
 
 from pvefleet.evidence.watch import GIVEN_UP, UNASKED, Watch
 
+pytestmark = pytest.mark.clocked
+
 SOON = 5.0
 
 

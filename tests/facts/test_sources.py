@@ -16,6 +16,8 @@ from pvefleet.facts.observation import Problem, ProblemKind
 from pvefleet.facts.sources import Alike, BrokenOff, Source, compose, decode, read_generated
 from tests.support.sources import NONCE, WELL, run
 
+pytestmark = pytest.mark.clocked
+
 
 def test_each_source_keeps_its_bytes_streams_and_exit_status() -> None:
     answers = run(

@@ -356,6 +356,7 @@ def returned(stage: FailoverStage, moment: int) -> None:
 CHECKS = {"resumed": resumed, "undone": undone, "returned": returned}
 
 
+@pytest.mark.sweep
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("check", CHECKS)
 def test_killed_at_any_moment(tmp_path: Path, check: str) -> None:

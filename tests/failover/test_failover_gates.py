@@ -98,6 +98,7 @@ def test_every_gate_has_a_world_that_breaks_it(tmp_path: Path) -> None:
     assert {name_of(check) for check in back.gate} == BACK_BREAKS.keys()
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(("step", "gate"), BREAKS)
 def test_without_this_gate_it_would_have_gone_on(tmp_path: Path, step: str, gate: str) -> None:
     """The world is well until just before the step: only the gate stands in between."""
@@ -119,6 +120,7 @@ def test_without_this_gate_it_would_have_gone_on(tmp_path: Path, step: str, gate
         assert (step in acted) is bool(dropped)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("gate", BACK_BREAKS)
 def test_without_this_gate_it_would_have_been_given_back(tmp_path: Path, gate: str) -> None:
     for dropped in ("", gate):

@@ -25,6 +25,8 @@ from pvefleet.fleet.bmc import open_bmc
 from pvefleet.fleet.bmc_redfish import RedfishBmc
 from tests.support.tls import write_self_signed
 
+pytestmark = pytest.mark.clocked
+
 FAKE = Path(__file__).resolve().parents[1] / "support/fake_ipmitool.py"
 
 

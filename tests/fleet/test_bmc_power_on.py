@@ -15,6 +15,8 @@ from pvefleet.fleet.bmc_redfish import RedfishBmc
 from tests.fleet.test_bmc import Machine
 from tests.support.tls import write_self_signed
 
+pytestmark = pytest.mark.clocked
+
 
 @pytest.fixture
 def machine(tmp_path: Path) -> Iterator[Machine]:

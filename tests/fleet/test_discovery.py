@@ -20,6 +20,8 @@ from tests.fleet.discovered_cluster import Cluster
 from tests.fleet.test_ssh_reach import closed_port
 from tests.support.world import World
 
+pytestmark = pytest.mark.clocked
+
 needs_ssh = pytest.mark.skipif(shutil.which("ssh") is None, reason="there is no ssh here")
 
 

@@ -15,6 +15,8 @@ from pvefleet.core.node import Node
 from pvefleet.fleet.fanout import beside, fan_out
 from pvefleet.fleet.local import LocalNode
 
+pytestmark = pytest.mark.clocked
+
 NODES = [LocalNode(f"pve{number:02}") for number in range(1, 7)]
 
 

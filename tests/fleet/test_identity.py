@@ -12,6 +12,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 from pvefleet.fleet.ssh.identity import Identity, KeyFileError, Keyring, agent_keys, public_half
 
+pytestmark = pytest.mark.clocked
+
 OPENSSH = serialization.PrivateFormat.OpenSSH
 PEM = serialization.PrivateFormat.TraditionalOpenSSL
 PKCS8 = serialization.PrivateFormat.PKCS8

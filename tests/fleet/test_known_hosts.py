@@ -14,6 +14,8 @@ import pytest
 from pvefleet.core.errors import ExitCode
 from pvefleet.fleet.ssh.known_hosts import HostKey, HostKeysError, append, known, read
 
+pytestmark = pytest.mark.clocked
+
 
 def blob(kind: str, seed: bytes = b"x") -> str:
     """Make a key that is one in form only."""

@@ -17,6 +17,8 @@ from pvefleet.core.errors import OutcomeUnknown, TimedOut
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.fleet.local import LocalNode
 
+pytestmark = pytest.mark.clocked
+
 NODE = LocalNode("pve01")
 
 

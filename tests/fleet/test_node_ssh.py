@@ -20,6 +20,8 @@ from pvefleet.fleet.fleet import Fleet
 from tests.fleet.conftest import Site
 from tests.fleet.test_ssh_reach import closed_port
 
+pytestmark = pytest.mark.clocked
+
 ROOT = Path(__file__).resolve().parents[2]
 needs_ssh = pytest.mark.skipif(shutil.which("ssh") is None, reason="there is no ssh here")
 

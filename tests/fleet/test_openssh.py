@@ -13,6 +13,8 @@ import pytest
 from pvefleet.core.inventory import ClusterEntry, Endpoint, GatewayEntry, Inventory, NodeEntry
 from pvefleet.fleet.ssh.openssh import Stop, ssh_argv, stops
 
+pytestmark = pytest.mark.clocked
+
 KEY = Path("/keys/my id")
 PVE01 = NodeEntry("pve01", "pve01", "lab", Endpoint("10.0.1.11", 22), identity=KEY)
 PVE02 = NodeEntry("pve02", "pve02", "lab", Endpoint("10.0.1.12", 2222), identity=KEY, gateway="bastion")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import signal
 import threading
 import time
 from collections.abc import Callable
@@ -18,6 +17,8 @@ from pvefleet.core.node import CommandResult, Node
 from pvefleet.fleet.ssh.runner import Feeder
 from tests.fleet.conftest import HOST_KEYS, Site
 from tests.fleet.ssh_server import Session, run_here
+
+pytestmark = pytest.mark.clocked
 
 
 @pytest.fixture(params=["paramiko", "ssh"])
@@ -187,11 +188,9 @@ class TestTimeLimit:
 def test_an_interrupt_does_not_wait_for_the_command(site: Site) -> None:
     node = site.node(site.server())
     sh(node, ":")
-    interrupt = threading.Timer(0.3, os.kill, args=(os.getpid(), signal.SIGINT))
-    interrupt.start()
     start = time.monotonic()
     with pytest.raises(KeyboardInterrupt):
-        sh(node, "sleep 5", timeout=20)
+        sh(node, f"sleep 0.3; kill -INT {os.getpid()}; sleep 5", timeout=20)
     assert time.monotonic() - start < 2
     assert sh(node, "echo on").stdout == b"on\n"
 

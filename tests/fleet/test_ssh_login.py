@@ -16,6 +16,8 @@ from pvefleet.fleet.ssh.node import SshNode
 from tests.fleet.conftest import HOST_KEYS, Site
 from tests.fleet.ssh_server import SshServer
 
+pytestmark = pytest.mark.clocked
+
 Reason = UnreachableReason
 SLACK = 2.0
 """Seconds that a busy machine may add; what is asserted with it would otherwise take much longer, or for ever."""

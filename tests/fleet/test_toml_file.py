@@ -10,6 +10,8 @@ import pytest
 from pvefleet.core.errors import UsageError
 from pvefleet.fleet.toml_file import read_toml
 
+pytestmark = pytest.mark.clocked
+
 
 def refused(path: Path, text: str | bytes) -> UsageError:
     path.write_bytes(text if isinstance(text, bytes) else text.encode())

@@ -12,7 +12,7 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import Endpoint
 from pvefleet.fleet.ssh.user_config import SshSettings, Typed, ssh_settings, typed_login
 
-pytestmark = pytest.mark.skipif(shutil.which("ssh") is None, reason="there is no ssh here")
+pytestmark = [pytest.mark.clocked, pytest.mark.skipif(shutil.which("ssh") is None, reason="there is no ssh here")]
 
 Ask = Callable[..., SshSettings]
 

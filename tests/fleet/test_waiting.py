@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import pytest
+
 from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.node import Node, Outcome
 from pvefleet.fleet.waiting import Waiting, Waits
 from tests.support.fleets import fleet_of
 from tests.support.world import World
+
+pytestmark = pytest.mark.clocked
 
 ALL = ("pve01", "pve02", "pve03", "pve04")
 

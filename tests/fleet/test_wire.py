@@ -13,6 +13,8 @@ from hypothesis import strategies as st
 from pvefleet.core.node import CommandResult
 from pvefleet.fleet.ssh.wire import request
 
+pytestmark = pytest.mark.clocked
+
 LOGIN_SHELLS = [shell for shell in ("sh", "bash", "dash", "zsh", "fish", "tcsh") if which(shell)]
 
 

@@ -225,6 +225,7 @@ def test_guests_are_ignored_for_the_time_where_that_is_wanted(tmp_path: Path) ->
     assert (is_on(stage), wanted(stage), world(stage).keeps) == (True, ["started", "stopped"], False)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("how", ["resumed", "undone"])
 def test_ignoring_killed_at_any_moment(tmp_path: Path, how: str) -> None:
     take_up = {"resumed": runs.resume, "undone": runs.undo}[how]
@@ -240,6 +241,7 @@ def test_ignoring_killed_at_any_moment(tmp_path: Path, how: str) -> None:
     branches.sweep(tmp_path, of_two, lambda process: run(process.stage, DisarmHa("ignore"), process), check)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("how", ["resumed", "undone", "cleaned"])
 def test_disarming_killed_at_any_moment(tmp_path: Path, how: str) -> None:
     take_up = {"resumed": runs.resume, "undone": runs.undo, "cleaned": runs.clean}[how]
@@ -253,6 +255,7 @@ def test_disarming_killed_at_any_moment(tmp_path: Path, how: str) -> None:
     branches.sweep(tmp_path, staged, lambda process: run(process.stage, DisarmHa(), process), check)
 
 
+@pytest.mark.sweep
 def test_arming_killed_at_any_moment_is_gone_on_with(tmp_path: Path) -> None:
     def check(stage: Stage, moment: int) -> None:
         report = takeover.take_up(stage.process("two"), ArmHa, sweep="before 9.2 resumed")

@@ -139,6 +139,7 @@ def test_it_is_not_armed_while_a_node_is_away(tmp_path: Path) -> None:
     assert switch(stage, ArmHa()).report.refusals == ("ha/arm: pve03 is not proven down: nobody has looked for it",)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("how", ["resumed", "undone", "cleaned"])
 def test_killed_at_any_moment_it_is_armed_again_in_the_end(tmp_path: Path, how: str) -> None:
     take_up = {"resumed": runs.resume, "undone": runs.undo, "cleaned": runs.clean}[how]

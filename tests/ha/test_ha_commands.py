@@ -130,6 +130,7 @@ def test_a_rollback_puts_it_back_under_ha(tmp_path: Path, managed: bool) -> None
     assert stage.guests.ha.resources == CONFIGURED
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("managed", [True, False])
 def test_a_rollback_killed_at_any_moment(tmp_path: Path, managed: bool) -> None:
     def go_on(stage: SnapshotStage, moment: int) -> None:
@@ -141,6 +142,7 @@ def test_a_rollback_killed_at_any_moment(tmp_path: Path, managed: bool) -> None:
     branches.sweep(tmp_path, lambda folder: rollback(folder, managed=managed), roll_back, go_on)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("managed", [True, False])
 def test_a_failover_killed_at_any_moment(tmp_path: Path, managed: bool) -> None:
     def go_on(stage: FailoverStage, moment: int) -> None:
@@ -159,6 +161,7 @@ CHANGES: dict[type[Any], tuple[Staged, Callable[[Process], RunReport]]] = {
 }
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("managed", [True, False])
 @pytest.mark.parametrize("kind", CHANGES)
 def test_cut_short_while_it_is_let_go(tmp_path: Path, kind: type[Any], managed: bool) -> None:

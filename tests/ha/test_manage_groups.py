@@ -95,6 +95,7 @@ def test_a_group_that_is_not_there(tmp_path: Path, procedure: Any) -> None:
         planned(old_cluster(tmp_path).process("one"), procedure)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("procedure", [add_group("web", guests="100,102", prefer="pve03"), RemoveGroup("old")])
 def test_killed_at_any_moment_it_is_gone_on_with_and_taken_back(tmp_path: Path, procedure: Any) -> None:
     def said(stage: Stage) -> tuple[list[str], dict[str, str]]:

@@ -204,6 +204,7 @@ def test_failback_is_a_matter_of_groups_up_to_version_8(tmp_path: Path) -> None:
         planned(stage.process("one"), AddGuests("100", options=(("failback", "0"),)))
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Path) -> None:
     def begin(process: Process) -> None:
         runs.start(planned(process, AddGuests("100,101")), process.site(), RUN)

@@ -243,6 +243,7 @@ def test_until_the_groups_are_rules_nothing_is_changed(tmp_path: Path) -> None:
 BEFORE = "node-affinity: web\n\tcomment a%2525\n\tnodes pve01:2,pve02\n\tresources vm:100,vm:101\n\tstrict 1\n\n"
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     ("procedure", "before"),
     [
@@ -285,6 +286,7 @@ def read_only(stage: Stage) -> None:
         node.pmxcfs = "read-only"
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(("gate", "how"), [("is_set", another), ("pmxcfs_writable", read_only)])
 def test_only_this_gate_keeps_the_rule_from_being_written(tmp_path: Path, gate: str, how: Any) -> None:
     place = Place(add("web", guests="100", prefer="pve03"), cluster, "", "rule/web")

@@ -262,6 +262,7 @@ def test_the_journals_tell_what_went_wrong_and_no_more() -> None:
     )
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("way", ["keep", "restart"])
 @pytest.mark.parametrize("how", [runs.resume, runs.undo, runs.clean])
 def test_killed_at_any_moment_it_is_under_ha_again_and_runs(tmp_path: Path, way: str, how: Any) -> None:

@@ -122,6 +122,7 @@ def test_one_that_fails_is_quoted_at_once(tmp_path: Path) -> None:
     assert "authentication key already exists" in report.steps[0].why
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Path) -> None:
     calm = staged(tmp_path / "calm")
     process = calm.process("one")

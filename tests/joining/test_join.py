@@ -123,14 +123,17 @@ def undone_without_it(stage: JoinStage, moment: int) -> None:
         assert members(stage) == ["pve01"], moment
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_elsewhere_it_ends_as_if_undisturbed(tmp_path: Path) -> None:
     sweep(tmp_path, resumed, 2, "pve03", "pve04")
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_undone_elsewhere_nobody_is_left_half_way(tmp_path: Path) -> None:
     sweep(tmp_path, undone, 1, "pve02")
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_undone_without_the_newcomer_the_first_node_has_its_quorum(tmp_path: Path) -> None:
     sweep(tmp_path, undone_without_it, 1, "pve02")
 

@@ -85,6 +85,7 @@ def test_a_qdevice_is_removed_when_whoever_is_in_the_nodelist_is_online(
     assert with_device(stage, *others, "pve03", redo=True)[1] == asked
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_a_node_that_was_only_listed_is_joined_without_the_qdevice(
     tmp_path: Path,
 ) -> None:

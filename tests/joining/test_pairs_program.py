@@ -14,6 +14,8 @@ import pytest
 
 from pvefleet.joining import pairs_program
 
+pytestmark = pytest.mark.clocked
+
 PROGRAM = Path(pairs_program.__file__).read_bytes()
 
 

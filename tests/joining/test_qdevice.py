@@ -222,9 +222,11 @@ def sweep(folder: Path, procedure: Any, ends: Callable[[QdeviceStage], bool], *,
         assert ends(stage), moment
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_a_setup_is_resumed(tmp_path: Path) -> None:
     sweep(tmp_path, SET_UP, votes, device=False)
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_a_removal_is_resumed(tmp_path: Path) -> None:
     sweep(tmp_path, REMOVE, bare, device=True)

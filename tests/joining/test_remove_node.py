@@ -229,6 +229,7 @@ def test_taking_it_back_halfway_says_that_the_node_stays_out_and_how_it_returns(
     assert ["cluster.join" in line for line in report.next] == [True]
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("procedure", [ALIVE, RESCUE], ids=["alive", "rescue"])
 def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Path, procedure: RemoveNode) -> None:
     def fresh(name: str) -> MemberStage:

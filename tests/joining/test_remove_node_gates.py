@@ -93,6 +93,7 @@ def test_every_gate_has_a_world_that_breaks_it(tmp_path: Path) -> None:
         assert wanted == {(step, gate) for one, step, gate, _ in GATES if one is procedure}
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     ("procedure", "step", "gate", "breaks"), GATES, ids=lambda one: one if type(one) is str else ""
 )

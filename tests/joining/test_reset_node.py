@@ -143,6 +143,7 @@ def test_a_script_that_fails_is_quoted_at_once(tmp_path: Path) -> None:
     assert report.steps[0].why.startswith(f"{NODE}: no such name (exit 1)")
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("listed", [False, True], ids=["removed", "broken-join"])
 def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Path, listed: bool) -> None:
     calm = staged(tmp_path / "calm", listed=listed)
@@ -197,6 +198,7 @@ def test_every_gate_has_a_world_that_breaks_it(tmp_path: Path) -> None:
     assert {name_of(check) for check in first.gate} == set(GATES)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("gate", GATES)
 def test_without_this_gate_the_node_would_have_been_separated(tmp_path: Path, gate: str) -> None:
     """All is well while the plan is made, and not any more before the step: only the gate stands in between."""

@@ -297,6 +297,7 @@ def test_a_job_that_hangs_in_its_removal_can_still_be_forgotten(stage: Stage) ->
 # -- the engine -------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_there_is_one_job(tmp_path: Path) -> None:
     calm = cluster(tmp_path / "calm").process("one")
     start(calm, CREATE)

@@ -83,6 +83,7 @@ def test_a_job_is_disabled_for_the_time_and_enabled_again(tmp_path: Path) -> Non
     assert enabled(facts(stage), job="100-0").met
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("how", [runs.resume, runs.undo, runs.clean], ids=["resumed", "undone", "cleaned"])
 def test_killed_at_any_moment_it_is_enabled_in_the_end(tmp_path: Path, how: object) -> None:
     calm = staged(tmp_path / "calm").process("one")

@@ -159,6 +159,7 @@ def test_guests_that_do_not_run_keep_all_they_have_and_one_that_may_run_is_named
     assert planned(stage.process("two"), running).report.refusals == ("create/101: nobody says whether it runs",)
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed(tmp_path: Path) -> None:
     undisturbed = staged(tmp_path / "calm", world()).process("zero")
     start(undisturbed)

@@ -422,6 +422,7 @@ def test_a_selector_that_means_nothing_is_an_error_of_the_command_line(tmp_path:
         planned(staged(tmp_path / "stage", world()).process("one"), "999")
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_every_guest_has_one_snapshot(tmp_path: Path) -> None:
     calm = staged(tmp_path / "calm", world(4))
     undisturbed = calm.process("zero")

@@ -394,6 +394,7 @@ def test_four_times_as_many_snapshots_take_four_times_as_long_to_plan(tmp_path: 
     assert seconds(2000) < 8 * seconds(500)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("how", [runs.resume, runs.undo])
 def test_killed_at_any_moment_nothing_goes_that_was_not_meant(tmp_path: Path, how: Any) -> None:
     calm = staged(tmp_path / "calm", world(2))

@@ -255,6 +255,7 @@ def test_a_failure_is_named_and_ha_still_looks_away_until_the_run_is_cleaned(tmp
     assert "state started" in stage.guests.ha.resources
 
 
+@pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_the_guest_goes_back_once(tmp_path: Path) -> None:
     calm = staged(tmp_path / "calm", world(ha=True))
     undisturbed = calm.process("zero")

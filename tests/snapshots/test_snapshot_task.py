@@ -231,6 +231,7 @@ def test_a_job_that_would_not_run_is_not_waited_for(tmp_path: Path) -> None:
     assert node.asked == ["delsnapshot 100 before"]
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     ("command", "conf", "does"),
     [

@@ -126,6 +126,7 @@ def test_it_is_about_one_guest(tmp_path: Path) -> None:
         planned(locked(tmp_path / "stage"), guest="@all")
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     ("procedure", "accept"),
     [

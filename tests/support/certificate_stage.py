@@ -14,13 +14,13 @@ from tests.support.stage import Stage
 from tests.support.world import World
 
 _PVENODE = """\
-node=$(dirname "$STAGE_ASKED")
-own=$node/../../pve/nodes/$(basename "$node")/pveproxy-ssl
+node=$STAGE_NODE
+own=$node/../../pve/nodes/$STAGE_NAME/pveproxy-ssl
 case "$1 $2" in
 "cert set") cat "$3" >"$own.pem" && cat "$4" >"$own.key" ;;
 "cert delete") rm -f "$own.pem" "$own.key" ;;
 "acme account")
-  case $(cat "$(dirname "$0")/directory") in *termsOfService*) read -r agreed && [ "$agreed" = y ] || exit 255 ;; esac
+  case $(cat "${0%/*}/directory") in *termsOfService*) read -r agreed && [ "$agreed" = y ] || exit 255 ;; esac
   read -r kid && read -r key && [ "$kid/$key" = key-id/swordfish ] || exit 255
   echo "account $4 $7" >"$node/../../pve/priv/account-$4" ;;
 "acme plugin") case $3 in
@@ -59,7 +59,7 @@ class CertificateStage(Stage):
             (self.root / "shims" / name).write_text(f'#!/bin/sh\necho "{name} $*" >>"$STAGE_ASKED"\n{text}')
             (self.root / "shims" / name).chmod(0o755)
         (self.root / "shims/directory").write_text('{"meta": {"termsOfService": "…"}}' if self.terms else "{}")
-        (self.root / "shims/curl").write_text('#!/bin/sh\ncat "$(dirname "$0")/directory"\n')
+        (self.root / "shims/curl").write_text('#!/bin/sh\ncat "${0%/*}/directory"\n')
         (self.root / "shims/curl").chmod(0o755)
         (self.pve / "priv").mkdir(parents=True)
         for name in self.world.nodes:

@@ -16,8 +16,8 @@ from tests.support.stage import Stage
 
 _SYSTEMCTL = """\
 #!/bin/sh
-units=$(dirname "$STAGE_ASKED")/units
-mkdir -p "$units"
+units=$STAGE_NODE/units
+[ -d "$units" ] || mkdir "$units"
 verb= names= code=0
 for word in "$@"; do
   case $word in -*) ;; *) if [ -z "$verb" ]; then verb=$word; else names="$names $word"; fi ;; esac
@@ -51,7 +51,7 @@ class ConfStage(Stage):
         shims = self.root / "shims"
         (shims / "systemctl").write_text(_SYSTEMCTL)
         (shims / "corosync").write_text(
-            '#!/bin/sh\n[ ! -e "$(dirname "$STAGE_ASKED")/refuses" ] || { echo "parse error" >&2; exit 8; }\n'
+            '#!/bin/sh\n[ ! -e "$STAGE_NODE/refuses" ] || { echo "parse error" >&2; exit 8; }\n'
         )
         (shims / "corosync").chmod(0o755)
         self.record.parent.mkdir()
@@ -157,14 +157,15 @@ class ConfStage(Stage):
                 node.overrides["fallback"] = (0, self._said[name][1], "")
 
     def _files(self, name: str) -> dict[Path, bytes]:
-        """Return all that a node's fallback consists of."""
-        folders = (self.node(name) / folder for folder in ("pvefleet", "systemd", "units"))
-        return {path: path.read_bytes() for folder in folders for path in folder.rglob("*") if path.is_file()}
+        """Return all that a node's fallback consists of, and its packet filter."""
+        patterns = ("pvefleet/fallback*", "systemd", "units", "table")
+        folders = (found for pattern in patterns for found in self.node(name).glob(pattern))
+        paths = (path for folder in folders for path in (folder, *folder.rglob("*")))
+        return {path: path.read_bytes() if path.is_file() else b"" for path in paths}
 
     def _fallback(self, name: str) -> str:
         shell = self.local(name, fallback.SOURCES[0].shell)
         shell = shell.replace("/var/lib/pvefleet", str(self.node(name) / "pvefleet"))
-        path = f"{self.root / 'shims'}:/usr/sbin:/usr/bin:/sbin:/bin"
-        environment = {"STAGE_ASKED": str(self.node(name) / "asked"), "PATH": path}
+        environment = self.environment(name) | {"PATH": f"{self.root / 'shims'}:/usr/sbin:/usr/bin:/sbin:/bin"}
         done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, env=environment, timeout=30, check=False)
         return done.stdout.decode()

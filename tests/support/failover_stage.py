@@ -29,24 +29,24 @@ _FOLDERS = {"qemu": "qemu-server", "lxc": "lxc"}
 _TYPES = {folder: kind for kind, folder in _FOLDERS.items()}
 
 _REFUSES = """\
-  refuses="$(dirname "$STAGE_ASKED")/../../refuses"
-  if [ -e "$refuses" ] && echo "$(basename "$0") $*" | grep -qf "$refuses"; then echo "it is busy" >&2; exit 1; fi
+  refuses="$STAGE_NODE/../../refuses"
+  if [ -e "$refuses" ] && echo "${0##*/} $*" | grep -qf "$refuses"; then echo "it is busy" >&2; exit 1; fi
 """
 
 _GUEST = f"""\
 #!/bin/sh
-here=$(dirname "$STAGE_ASKED")
+here=$STAGE_NODE
 case $1 in
 status) if grep -qx "$2" "$here/running"; then echo "status: running"; else echo "status: stopped"; fi ;;
-config) cat "$here"/../../pve/nodes/"$(basename "$here")"/*/"$2.conf" ;;
+config) cat "$here"/../../pve/nodes/"$STAGE_NAME"/*/"$2.conf" ;;
 *)
 {_REFUSES}\
   if [ "$1" = start ] && grep -qsx "$2" "$here/../../fails"; then echo "no such bridge" >&2; exit 255; fi
-  [ -e "$(ls "$here"/../../pve/nodes/"$(basename "$here")"/*/"$2.conf")" ] || exit 2
-  echo "$(basename "$0") $*" >>"$STAGE_ASKED" ;;
+  [ -e "$(ls "$here"/../../pve/nodes/"$STAGE_NAME"/*/"$2.conf")" ] || exit 2
+  echo "${{0##*/}} $*" >>"$STAGE_ASKED" ;;
 esac
 """
-_LOGS = f'#!/bin/sh\n{_REFUSES}echo "$(basename "$0") $*" >>"$STAGE_ASKED"\n'
+_LOGS = f'#!/bin/sh\n{_REFUSES}echo "${{0##*/}} $*" >>"$STAGE_ASKED"\n'
 _MV = f'#!/bin/sh\n{_REFUSES}exec /bin/mv "$@"\n'
 
 

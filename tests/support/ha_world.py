@@ -180,7 +180,7 @@ class HaWorld(World):
 
 HA_MANAGER = """\
 #!/bin/sh
-clears=$(dirname "$STAGE_ASKED")/../../in-error/$2
+clears=$STAGE_NODE/../../in-error/$2
 case "$1 $4" in
 "set disabled") [ ! -e "$clears" ] || touch "$clears.disabled" ;;
 "set "*)

@@ -30,7 +30,7 @@ _SYSTEMCTL = """\
 
 _SSH = """\
 #!/bin/sh
-node=$(dirname "$STAGE_ASKED")
+node=$STAGE_NODE
 case $* in
 *"root@10."*" true") [ -e "$node/trusted" ] || { echo "Host key verification failed." >&2; exit 255; } ;;
 *corosync.conf) grep -q "AAAAhost" "$node/ssh/known_hosts" || exit 255
@@ -79,7 +79,7 @@ class JoinStage(MemberStage):
         texts["corosync-qdevice-net-certutil"] = "#!/bin/sh\n"
         texts["systemctl"] = _SYSTEMCTL.replace("$pve", str(self.record.parent)) + systemctl
         texts["pvecm"] = (
-            '#!/bin/sh\ncase $1 in delnode | qdevice) exec "$(dirname "$0")/pvecm-delnode" "$@" ;; esac\n'
+            '#!/bin/sh\ncase $1 in delnode | qdevice) exec "${0%/*}/pvecm-delnode" "$@" ;; esac\n'
             'echo "pvecm $*" >>"$STAGE_ASKED"\n'
         )
         for name, text in texts.items():

@@ -17,8 +17,8 @@ from tests.support.conf_stage import ConfStage
 
 _QUORATE = """\
 #!/bin/sh
-pve=$(dirname "$STAGE_ASKED")/../../pve
-quorate() { [ "$(cat "$pve/present")" -ge "$(($(cat "$pve/expected") / 2 + 1))" ]; }
+pve=$STAGE_NODE/../../pve
+quorate() { read -r there <"$pve/present" && read -r all <"$pve/expected" && [ "$there" -gt "$((all / 2))" ]; }
 """
 
 _QUORUMTOOL = f"""\

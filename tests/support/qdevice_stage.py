@@ -26,7 +26,7 @@ shift 3
 """
 
 _DISABLE = """\
-if [ "$1" = disable ]; then rm -f "$(dirname "$STAGE_ASKED")/daemon"; fi
+if [ "$1" = disable ]; then rm -f "$STAGE_NODE/daemon"; fi
 """
 
 

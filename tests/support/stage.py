@@ -60,6 +60,12 @@ esac
 """
 """Says what the world says of the cluster's key and of its authority."""
 
+_WITHOUT_PROCESSES = """\
+sync() { :; }; logger() { :; }; flock() { :; }
+timeout() { [ "$1" != -k ] || shift 2; shift; "$@"; }
+"""
+"""On a stage one script runs at a time, and nothing hangs. tests/engine/test_guard.py has the genuine ones."""
+
 
 class Killed(BaseException):
     """SIGKILL: nothing of the process runs any more, not even ``finally``."""
@@ -127,6 +133,11 @@ class Stage:
         """Return a process of the tool on a machine of its own, with an empty folder."""
         return Process(self, self.root / f"machine-{name}", kill_at=kill_at, at_moment=at_moment)
 
+    def environment(self, name: str) -> dict[str, str]:
+        """Return by what shims know their node: its name, its folder, and the file in which they note commands."""
+        mine = f"{self.root}/nodes/{name}"
+        return {"STAGE_NAME": name, "STAGE_NODE": mine, "STAGE_ASKED": f"{mine}/asked"}
+
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
         """Run one of the engine's scripts as if on the node."""
         mine = self.root / "nodes" / name
@@ -138,13 +149,12 @@ class Stage:
         text = text.replace("/var/lib/pvefleet", str(mine / "pvefleet"))
         text = text.replace("/etc/pve/priv/lock", str(self.root / "locks"))
         text = text.replace("PATH=/usr/local/sbin:", f"PATH={self.root / 'shims'}:/usr/local/sbin:")
-        # Shims that do nothing cost a process each time.
-        text = text.replace("\nunwritable() {", "\nsync() { :; }; logger() { :; }\nunwritable() {")
+        text = text.replace("\nunwritable() {", f"\n{_WITHOUT_PROCESSES}unwritable() {{")
         # What steps run stands quoted in the script that is piped in.
         text = text.replace("/bin/sh -c ", f"{self.shell} -c ")
         argv = [self.shell if word == "/bin/sh" else word for word in argv]
         done = subprocess.run(
-            argv, input=text.encode(), capture_output=True, env={"STAGE_ASKED": str(asked)}, timeout=30, check=False
+            argv, input=text.encode(), capture_output=True, env=self.environment(name), timeout=30, check=False
         )
         self.pass_time(0.05)
         if asked.exists():

@@ -132,7 +132,7 @@ class UpdateStage(DrainStage):
 
     def execute(self, node: str, argv: list[str]) -> subprocess.CompletedProcess[str]:
         """Run a command on a node."""
-        environment = {"PATH": f"{self.root / 'shims'}:/usr/bin:/bin", "STAGE_ASKED": f"{self.own(node)}/asked"}
+        environment = self.environment(node) | {"PATH": f"{self.root / 'shims'}:/usr/bin:/bin"}
         return subprocess.run(
             argv, cwd=self.own(node), env=environment, capture_output=True, text=True, timeout=30, check=False
         )

@@ -10,11 +10,15 @@ T = TypeVar("T")
 
 
 def last_of(ask: Callable[[], T], fits: Callable[[T], object], seconds: float) -> T:
-    """Ask until the answer fits, for at most so many seconds, and return the last one. Costly questions come rarely."""
-    end = time.monotonic() + seconds
+    """Ask until the answer fits, for at most so many seconds, and return the last one.
+
+    Costly questions come rarely, and so do all after a long wait.
+    """
+    start = time.monotonic()
     while True:
         began = time.monotonic()
         answer = ask()
-        if fits(answer) or time.monotonic() > end:
+        now = time.monotonic()
+        if fits(answer) or now - start > seconds:
             return answer
-        time.sleep(min(2.0, max(0.3, 1.5 * (time.monotonic() - began))))
+        time.sleep(min(2.0, max(0.3, 1.5 * (now - began), (now - start) / 10)))

@@ -10,6 +10,7 @@ import sys
 import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from math import inf
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
@@ -19,6 +20,7 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from lab.spec import MIXED
+from tests.support import forked
 from tests.support.corosync_lab import as_made
 from tests.support.labs import at_rest, everywhere, is_sick, replace_later, seen_whole, shared, undisturbed
 from tests.support.waiting import last_of
@@ -26,6 +28,8 @@ from tests.support.waiting import last_of
 ROOT = Path(__file__).resolve().parents[2]
 FIRST_BLOCK = 147
 SETTLE_SECONDS = 60.0
+COMMAND_SECONDS = 60.0
+CHANGE_SECONDS = 200.0
 
 
 @dataclass(frozen=True)
@@ -58,34 +62,49 @@ class Operator:
 
     Attributes:
         hosts: the hosts.toml in use.
+        timed: does a test ask how long ``fab`` takes? Only then is it loaded anew each time.
     """
 
     hosts: Path
+    timed: bool = False
+
+    def _environment(self, variables: Mapping[str, str]) -> dict[str, str]:
+        environment = {key: value for key, value in os.environ.items() if key not in ("COLUMNS", "NO_COLOR")}
+        # A machine of its own: on this one, interrupted tests may have left runs.
+        state = str(self.hosts.with_name("operator"))
+        return environment | {"PVEFLEET_HOSTS": str(self.hosts), "PVEFLEET_STATE": state, **variables}
 
     def run(self, *argv: str, stdin: str | None = None, cwd: Path = ROOT, **variables: str) -> Ran:
         """Run ``fab`` or ``inv`` from the tool's environment."""
         tool = Path(sys.executable).with_name(argv[0])
-        environment = {key: value for key, value in os.environ.items() if key not in ("COLUMNS", "NO_COLOR")}
-        # A machine of its own: on this one, interrupted tests may have left runs.
-        state = str(self.hosts.with_name("operator"))
-        environment |= {"PVEFLEET_HOSTS": str(self.hosts), "PVEFLEET_STATE": state, **variables}
         began = time.monotonic()
         done = subprocess.run(
             [tool, *argv[1:]],
             cwd=cwd,
-            env=environment,
+            env=self._environment(variables),
             input=stdin,
             capture_output=True,
             text=True,
-            timeout=60,
+            timeout=COMMAND_SECONDS,
             check=False,
         )
         assert "Traceback" not in done.stderr, done.stderr
         return Ran(done.returncode, done.stdout, done.stderr, time.monotonic() - began)
 
-    def fab(self, *argv: str, **variables: str) -> Ran:
+    def fab(self, *argv: str, seconds: float = COMMAND_SECONDS, **variables: str) -> Ran:
         """Run ``fab``."""
-        return self.run("fab", *argv, **variables)
+        if self.timed:
+            return self.run("fab", *argv, **variables)
+        done = forked.run("fab", *argv, env=self._environment(variables), seconds=seconds)
+        assert "Traceback" not in done.err, done.err
+        return Ran(done.exit, done.out, done.err, inf)
+
+    def change(self, machine: Path, *argv: str) -> dict[str, Any]:
+        """Make a change to its end, from the machine that has this folder, and return its report. It has to succeed."""
+        ran = self.fab(*argv, "--yes", "--json", seconds=CHANGE_SECONDS, PVEFLEET_STATE=str(machine))
+        last = ran.out.splitlines()[-1:]
+        assert ran.exit == 0, f"{last}\n{ran.err}"
+        return dict(json.loads(*last))
 
     def status(self) -> Ran:
         """Run ``fab cluster.status --json``."""
@@ -147,20 +166,26 @@ def well(operator: Operator, lab: Lab) -> bool:
     return True
 
 
+def haste_of(request: pytest.FixtureRequest) -> float:
+    """Every change waits for the stories, and they for HA's rounds and for the scheduler: those come sooner there."""
+    return 2.5 if request.node.get_closest_marker("story") else 1.0
+
+
 @pytest.fixture
-def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
+def lab_cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Lab:
     """A cluster of three nodes with six guests, none of them under HA: that would reset a node without quorum."""
+    haste = haste_of(request)
 
     def start() -> Lab:
-        return Lab.up(tmp_path_factory.mktemp("lab"), nodes=3, block=free_block(FIRST_BLOCK), ha=False, tied=True)
+        return Lab.up(tmp_path_factory.mktemp("lab"), block=free_block(FIRST_BLOCK), ha=False, haste=haste, tied=True)
 
-    return shared("system", start)
+    return shared(f"system-{haste}", start)
 
 
 @pytest.fixture
-def operator(lab_cluster: Lab) -> Operator:
+def operator(lab_cluster: Lab, request: pytest.FixtureRequest) -> Operator:
     """An operator whose cluster is well."""
-    somebody = Operator(lab_cluster.hosts_toml)
+    somebody = Operator(lab_cluster.hosts_toml, timed=request.node.get_closest_marker("clocked") is not None)
     assert undisturbed(lab_cluster) or well(somebody, lab_cluster)
     return somebody
 
@@ -176,8 +201,16 @@ def lab(lab_cluster: Lab, request: pytest.FixtureRequest) -> Iterator[Lab]:
     yield lab_cluster
     if not is_sick(lab_cluster) and not at_rest(lab_cluster):
         mend(lab_cluster)
-    if not (goes_on or is_sick(lab_cluster) or guests(lab_cluster) == before):
+    if goes_on or is_sick(lab_cluster):
+        return
+    if guests(lab_cluster) != before:
         replace_later()
+    elif not lab_cluster.spec.protects:
+        everywhere(lab_cluster, "sh", "-c", _RELEASE_WATCHDOG)
+
+
+_RELEASE_WATCHDOG = "[ ! -d /run/watchdog-mux.active ] || systemctl restart pve-ha-lrm pve-ha-crm"
+"""HA holds it for minutes after its last guest has gone, and the next test would find a cluster that resets nodes."""
 
 
 def guests(lab: Lab) -> str:

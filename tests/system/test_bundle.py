@@ -18,7 +18,7 @@ from tests.support.corosync_lab import eventually, sh
 from tests.support.labs import replace_later, shared
 from tests.support.waiting import last_of
 from tests.system.conftest import FIRST_BLOCK, Operator, Ran
-from tests.system.test_maintenance import changed, running
+from tests.system.test_maintenance import running
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
@@ -152,7 +152,7 @@ def test_its_own_reboot_is_left_to_another_machine(
 
     assert "run.resume" in console("node.reboot", NODE, "--yes", code=20).out
     assert NODE not in running(lab).values()
-    changed(operator, tmp_path, "run.resume")
+    operator.change(tmp_path, "run.resume")
 
     assert running(lab) == before
 

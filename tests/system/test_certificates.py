@@ -30,17 +30,11 @@ def fingerprints(operator: Operator) -> dict[str, str]:
     return {row["node"]: row["fingerprint"] for row in ran.document["api"]}
 
 
-def change(operator: Operator, state: Path, *argv: str) -> None:
-    """Run a change to its end; it has to succeed."""
-    code, lines, err = Changing(operator.hosts, state, *argv, "--yes").end()
-    assert code == 0, (lines[-1:], err)
-
-
 @pytest.mark.story("cluster.renew-certs")
 def test_a_renewed_certificate_is_served_and_the_others_stay(certified: Operator, tmp_path: Path) -> None:
     before = fingerprints(certified)
 
-    change(certified, tmp_path, "-H", "pve02", "cluster.renew-certs")
+    certified.change(tmp_path, "-H", "pve02", "cluster.renew-certs")
 
     after = fingerprints(certified)
     assert {name for name in before if after[name] != before[name]} == {"pve02"}
@@ -51,9 +45,9 @@ def test_a_certificate_of_ones_own_and_back(certified: Operator, tmp_path: Path)
     before = fingerprints(certified)
     both = str(write_self_signed(tmp_path / "own.pem"))
 
-    change(certified, tmp_path, "-H", "pve01", "cluster.cert-set", "--cert", both, "--key", both)
+    certified.change(tmp_path, "-H", "pve01", "cluster.cert-set", "--cert", both, "--key", both)
     served = certified.fab("cluster.certs", "--json").document["api"][0]["fingerprint"]
-    change(certified, tmp_path, "-H", "pve01", "cluster.cert-delete")
+    certified.change(tmp_path, "-H", "pve01", "cluster.cert-delete")
 
     assert served != before["pve01"]
     assert fingerprints(certified) == before
@@ -65,10 +59,10 @@ def test_an_order_at_the_staging_directory_with_a_dns_plugin(certified: Operator
     data.write_text("CF_Token=correct-horse-battery\n")
     state = tmp_path / "state"
 
-    change(certified, state, "cluster.acme-register", "a@example.com")
-    change(certified, state, "cluster.acme-plugin", "cloudflare", "--api", "cf", "--data", str(data))
+    certified.change(state, "cluster.acme-register", "a@example.com")
+    certified.change(state, "cluster.acme-plugin", "cloudflare", "--api", "cf", "--data", str(data))
     order = ("--domain", "pve03.example.com=cloudflare", "--account", "staging")
-    change(certified, state, "-H", "pve03", "cluster.acme-order", *order)
+    certified.change(state, "-H", "pve03", "cluster.acme-order", *order)
 
     row = certified.fab("cluster.acme-status", "--json").node("pve03")
     assert (row["ended"], "(STAGING)" in row["issuer"]) == ("OK", True)
@@ -76,7 +70,7 @@ def test_an_order_at_the_staging_directory_with_a_dns_plugin(certified: Operator
     assert not [path for path in state.rglob("*") if path.is_file() and secret in path.read_text()]
     for node in lab.names:
         assert lab.exec(node, ["grep", "-rqs", secret, "/var/log", "/var/lib/pvefleet/runs", "/run", "/tmp"])[0] == 1
-    change(certified, state, "-H", "pve03", "cluster.cert-delete")
+    certified.change(state, "-H", "pve03", "cluster.cert-delete")
 
 
 def test_an_authority_that_asks_for_a_binding_gets_key_id_and_key(
@@ -86,7 +80,7 @@ def test_an_authority_that_asks_for_a_binding_gets_key_id_and_key(
     eab.write_text(f"lab-key-id\n{key}\n")
     account = ("--directory", "https://acme.zerossl.com/v2/DV90", "--account", "bound", "--eab", str(eab))
 
-    change(certified, tmp_path / "state", "cluster.acme-register", "a@example.com", *account)
+    certified.change(tmp_path / "state", "cluster.acme-register", "a@example.com", *account)
 
     assert b"bound\n" in lab.exec("pve02", ["pvenode", "acme", "account", "list"])[1]
     for node in lab.names:
@@ -94,13 +88,13 @@ def test_an_authority_that_asks_for_a_binding_gets_key_id_and_key(
 
 
 def test_an_order_that_fails_says_why_and_is_taken_back(certified: Operator, lab: Lab, tmp_path: Path) -> None:
-    change(certified, tmp_path, "cluster.acme-register", "a@example.com", "--account", "other")
+    certified.change(tmp_path, "cluster.acme-register", "a@example.com", "--account", "other")
     order = ("--domain", "pve02.invalid", "--account", "other", "--yes")
     code, lines, _ = Changing(certified.hosts, tmp_path, "-H", "pve02", "cluster.acme-order", *order).end()
 
     assert (code, "status: invalid" in lines[-1]["steps"][-1]["why"]) == (21, True)
 
-    change(certified, tmp_path, "run.undo", lines[-1]["id"])
+    certified.change(tmp_path, "run.undo", lines[-1]["id"])
     assert lab.exec("pve02", ["pvenode", "config", "get"])[1] == b""
     assert certified.fab("cluster.certs", "--json").exit == 0
 
@@ -108,7 +102,7 @@ def test_an_order_that_fails_says_why_and_is_taken_back(certified: Operator, lab
 def test_a_new_authority_signs_every_nodes_certificate(certified: Operator, tmp_path: Path) -> None:
     before = certified.fab("cluster.certs", "--json").document["authority"]["fingerprint"]
 
-    change(certified, tmp_path, "cluster.renew-certs", "--authority")
+    certified.change(tmp_path, "cluster.renew-certs", "--authority")
 
     after = certified.fab("cluster.certs", "--json")
     assert (after.exit, after.document["authority"]["fingerprint"] == before) == (0, False)

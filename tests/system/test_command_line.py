@@ -12,7 +12,7 @@ from lab.client import Lab
 from tests.support.presented import fitting
 from tests.system.conftest import ROOT, Operator
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.lab, pytest.mark.clocked, pytest.mark.timeout(240)]
 
 
 def test_an_unknown_name_is_refused_before_any_connection_with_a_suggestion(operator: Operator) -> None:

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import re
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -33,7 +30,7 @@ from tests.support.corosync_lab import (
     with_one_link,
 )
 from tests.support.labs import shared, undisturbed
-from tests.system.conftest import ROOT, Operator, well
+from tests.system.conftest import CHANGE_SECONDS, Operator, well
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
@@ -68,15 +65,9 @@ def operator(changed: Lab) -> Operator:
 
 def fab(operator: Operator, *argv: str, folder: Path | None = None) -> tuple[int, str]:
     """Run a change to its end; it may take longer than a report."""
-    environment = {**os.environ, "PVEFLEET_HOSTS": str(operator.hosts)}
-    if folder is not None:
-        environment["PVEFLEET_STATE"] = str(folder)
-    tool = Path(sys.executable).with_name("fab")
-    done = subprocess.run(
-        [tool, *argv], cwd=ROOT, env=environment, capture_output=True, text=True, timeout=200, check=False
-    )
-    assert "Traceback" not in done.stderr, done.stderr
-    return done.returncode, done.stdout + done.stderr
+    machine = {"PVEFLEET_STATE": str(folder)} if folder else {}
+    ran = operator.fab(*argv, seconds=CHANGE_SECONDS, **machine)
+    return ran.exit, ran.out + ran.err
 
 
 @pytest.mark.story("cluster.set-totem")

@@ -15,7 +15,7 @@ from tests.support.corosync_lab import eventually, sh
 from tests.support.labs import replace_later
 from tests.system.conftest import Operator
 from tests.system.test_ha import RESOURCES, Ha, ha, is_well, lab_cluster, read
-from tests.system.test_maintenance import NODE, SETTLES, changed, running
+from tests.system.test_maintenance import NODE, SETTLES, running
 
 __all__ = ["ha", "lab_cluster"]
 
@@ -82,12 +82,12 @@ def test_who_is_bound_to_the_node_keeps_everybody_there_until_it_may_be_shut_dow
         assert "a.iso" in sh(lab, SPARE, "qm config 104")[1]
         assert ha.until(is_well).node(SPARE)["maintenance"] == "no"
 
-        changed(operator, tmp_path / "one", "node.drain", SPARE, "--eject", "--stop-rest")
+        operator.change(tmp_path / "one", "node.drain", SPARE, "--eject", "--stop-rest")
         left = running(lab)
         assert left.keys() == before.keys() - {101}
         assert SPARE not in left.values()
 
-        changed(operator, tmp_path / "two", "node.undrain", SPARE)
+        operator.change(tmp_path / "two", "node.undrain", SPARE)
         assert eventually(lambda: running(lab) == before, SETTLES), (running(lab), before)
         ha.until(is_well)
     assert ha.boots() == boots
@@ -121,7 +121,7 @@ def test_killed_in_a_step_it_ends_as_an_undisturbed_one(
     assert drained.keys() == guests
     assert NODE not in drained.values()
     assert ha.until(lambda ran: ran.exit in (0, 4)).node(NODE)["maintenance"] == "drained"
-    changed(operator, tmp_path / "three", "node.undrain", NODE)
+    operator.change(tmp_path / "three", "node.undrain", NODE)
     whole()
 
 
@@ -198,7 +198,7 @@ def test_a_guest_that_ha_moves_between_plan_and_act_is_left_where_it_is(
 
     assert code == 0, (lines[-1:], err)
     assert running(lab) == before | {102: SPARE, 105: MANY}
-    changed(operator, tmp_path / "two", "node.undrain", NODE)
+    operator.change(tmp_path / "two", "node.undrain", NODE)
     ha.until(lambda ran: is_well(ran) and ha.at_home())
     assert (running(lab), ha.boots()) == (before | {102: SPARE}, boots)
 
@@ -218,10 +218,10 @@ def test_a_drain_goes_by_the_groups_of_proxmox_ve_8(operator: Operator, lab: Lab
 
     assert sh(lab, MANY, change.format(f"{MANY}:2,{SPARE}:1", 1))[0] == 0
     plan = operator.fab("node.drain", MANY, "--plan", "--json").document
-    changed(operator, tmp_path / "one", "node.drain", MANY)
+    operator.change(tmp_path / "one", "node.drain", MANY)
     after = running(lab)
     assert after == before | {row["guest"]: row["target"] for row in plan["guests"]}
     assert after[103] == SPARE
 
-    changed(operator, tmp_path / "two", "node.undrain", MANY)
+    operator.change(tmp_path / "two", "node.undrain", MANY)
     whole()

@@ -10,7 +10,7 @@ import pytest
 from lab.client import Lab
 from tests.system.conftest import Operator
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.lab, pytest.mark.clocked, pytest.mark.timeout(240)]
 
 WITHIN = 10.0
 

@@ -13,7 +13,7 @@ from lab.launch import free_block
 from tests.support.labs import shared
 from tests.support.presented import fitting
 from tests.support.waiting import last_of
-from tests.system.conftest import FIRST_BLOCK, Operator, Ran
+from tests.system.conftest import FIRST_BLOCK, Operator, Ran, haste_of
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
@@ -28,19 +28,19 @@ def read(lab: Lab, path: str) -> str:
     return out.decode() if rc == 0 else ""
 
 
-def lab_with_ha(folders: pytest.TempPathFactory, release: str = "9.2") -> Lab:
+def lab_with_ha(folders: pytest.TempPathFactory, release: str = "9.2", haste: float = 1.0) -> Lab:
     """Three nodes that are reset when they lose quorum: 100, 102 and 103 are under HA, 105 runs on pve03 without it."""
 
     def start() -> Lab:
-        return Lab.up(folders.mktemp("ha"), nodes=3, block=free_block(FIRST_BLOCK), pve=release, tied=True)
+        return Lab.up(folders.mktemp("ha"), block=free_block(FIRST_BLOCK), pve=release, haste=haste, tied=True)
 
-    return shared(f"system-ha-{release}", start)
+    return shared(f"system-ha-{release}-{haste}", start)
 
 
 @pytest.fixture
 def lab_cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Lab:
     """A test may name another release of Proxmox VE."""
-    return lab_with_ha(tmp_path_factory, getattr(request, "param", "9.2"))
+    return lab_with_ha(tmp_path_factory, getattr(request, "param", "9.2"), haste_of(request))
 
 
 class Ha:

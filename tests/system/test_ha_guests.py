@@ -44,6 +44,7 @@ def test_a_guest_comes_under_ha_is_left_alone_and_goes_and_runs_all_the_while(
 
 
 @pytest.mark.story("ha.disarm", "ha.arm")
+@pytest.mark.usefixtures("lab")
 def test_disarmed_no_node_holds_its_watchdog_until_it_is_armed(operator: Operator, tmp_path: Path) -> None:
     def held() -> set[str]:
         return {row["name"] for row in operator.fab("ha.status", "--json").document["nodes"] if row["watchdog_armed"]}

@@ -53,12 +53,9 @@ def shop(operator: Operator, lab: Lab, tmp_path: Path) -> Shop:
     "ha.set-rule",
     "ha.remove-rule",
 )
-def test_a_guest_comes_under_ha_follows_its_rule_and_leaves_both(shop: Shop) -> None:
+def test_a_guest_follows_its_rule_as_foretold(shop: Shop) -> None:
     shop.fab("ha.add", "105", "--yes")
-    shop.fab("ha.set", "105", "--comment", "the shop", "--yes")
 
-    planned = shop.fab("ha.add-rule", "shop", "--guests", "105", "--prefer", "pve02", "--plan")
-    assert re.search(r"^105 .* pve02 ", planned.out, re.M), planned.out
     foretold = shop.fab("ha.what-if", "--add-rule", "shop", "--guests", "105", "--prefer", "pve02", "--json").document
     shop.fab("ha.add-rule", "shop", "--guests", "105", "--prefer", "pve02", "--yes")
     shop.moves_to("pve02")
@@ -66,20 +63,30 @@ def test_a_guest_comes_under_ha_follows_its_rule_and_leaves_both(shop: Shop) -> 
         assert shop.owner(row["vmid"]) == row["target"]
     assert [row["vmid"] for row in foretold["guests"] if row["fate"] == "moves"] == [105]
 
+    shop.fab("ha.set-rule", "shop", "--off", "--yes")
+    assert "\tdisable" in shop.file("rules")
+    shop.fab("ha.remove-rule", "shop", "--yes")
+    assert "shop" not in shop.file("rules")
+
+
+def test_a_rule_is_planned_or_refused_and_goes_with_its_last_guest(shop: Shop) -> None:
+    shop.fab("ha.add", "105", "--yes")
+    shop.fab("ha.set", "105", "--comment", "the shop", "--yes")
+    planned = shop.fab("ha.add-rule", "shop", "--guests", "105", "--prefer", "pve02", "--plan")
+    assert re.search(r"^105 .* pve02 ", planned.out, re.M), planned.out
+    shop.fab("ha.add-rule", "shop", "--guests", "105", "--prefer", "pve02", "--yes")
+    shop.moves_to("pve02")
+
     refused = shop.fab("ha.add-rule", "pair", "--guests", "103,105", "--together", "--yes", exit_=3)
     assert "HAV-E-0036" in refused.err
     assert "pair" not in shop.file("rules")
 
     shop.fab("ha.set-rule", "shop", "--off", "--yes")
-    assert "\tdisable" in shop.file("rules")
     shop.fab("ha.set-rule", "shop", "--on", "--yes")
     assert "\tdisable" not in shop.file("rules")
-    shop.fab("ha.remove-rule", "shop", "--yes")
-    assert "shop" not in shop.file("rules")
 
     shop.fab("ha.disable", "105", "--yes")
     assert "ignored" in shop.file("resources")
     shop.fab("ha.enable", "105", "--yes")
-    shop.fab("ha.add-rule", "shop", "--guests", "105", "--prefer", "pve02", "--yes")
     shop.fab("ha.remove", "105", "--yes")
     assert "105" not in shop.file("resources") + shop.file("rules")

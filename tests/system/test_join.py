@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -33,13 +32,6 @@ def somebody(joining: Lab) -> Operator:
     return Operator(joining.hosts_toml)
 
 
-def changed(operator: Operator, folder: Path, *argv: str) -> dict[str, Any]:
-    """Change something to the end; the report."""
-    code, lines, err = Changing(operator.hosts, folder, *argv, "--yes").end()
-    assert code == 0, (lines, err)
-    return lines[-1]
-
-
 def members(lab: Lab, on: str = "pve01") -> list[str]:
     """The nodelist of the cluster, by a member's file of record."""
     text = Shell(lab).out(on, "cat /etc/pve/corosync.conf")
@@ -55,7 +47,7 @@ def test_without_a_cluster_there_is_nothing_to_join(somebody: Operator) -> None:
 
 @pytest.mark.story("cluster.create")
 def test_one_node_begins_it(joining: Lab, somebody: Operator, tmp_path: Path) -> None:
-    report = changed(somebody, tmp_path, "-H", "pve01", "cluster.create", "lab")
+    report = somebody.change(tmp_path, "-H", "pve01", "cluster.create", "lab")
 
     assert [step["phase"] for step in report["steps"]] == ["done"]
     assert members(joining) == ["pve01"]
@@ -97,7 +89,7 @@ def test_the_second_node_dies_on_its_way_and_the_first_gets_its_quorum_back(
     running.kill()
     shell.until("pve01", "! touch /etc/pve/x")
 
-    report = changed(somebody, tmp_path / "two", "run.undo", run)
+    report = somebody.change(tmp_path / "two", "run.undo", run)
 
     assert report["state"] == "undone"
     assert members(joining) == ["pve01"]
@@ -105,7 +97,7 @@ def test_the_second_node_dies_on_its_way_and_the_first_gets_its_quorum_back(
 
     joining.start("pve02")
     shell.until("pve02", "systemctl is-active ssh pve-cluster")
-    given_up = changed(somebody, tmp_path / "two", "run.clean", "--run", run)
+    given_up = somebody.change(tmp_path / "two", "run.clean", "--run", run)
     assert given_up["reached"] == ["pve02"], "the dead node had kept its lease"
 
 
@@ -165,7 +157,7 @@ def test_a_node_set_up_anew_under_its_old_name_is_asked_for_all_risks_in_the_pla
     shell.out("pve04", _SET_UP_ANEW.replace("{key}", key))
 
     refused = somebody.fab("-H", "pve04", "cluster.join", "--plan", "--json")
-    changed(somebody, tmp_path, "-H", "pve04", "cluster.join", "--accept", "PFL-W-0012:pve04=it is lost")
+    somebody.change(tmp_path, "-H", "pve04", "cluster.join", "--accept", "PFL-W-0012:pve04=it is lost")
 
     assert refused.exit == 3
     assert refused.document["refusals"] == ["PFL-W-0012:pve04"]

@@ -31,18 +31,13 @@ def running(lab: Lab, nodes: Sequence[str] = ()) -> dict[int, str]:
     return {int(vmid): name for name, vmids in said.items() for vmid in vmids}
 
 
-def changed(operator: Operator, folder: Path, *argv: str) -> None:
-    code, lines, err = Changing(operator.hosts, folder, *argv, "--yes").end()
-    assert code == 0, f"{lines[-1:]}\n{err}"
-
-
 @pytest.mark.story("node.drain", "node.undrain")
 def test_everybody_leaves_as_foretold_and_comes_back(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
     before = running(lab)
     assert list(before.values()).count(NODE) > 1
     foretold = operator.fab("ha.what-if", "--drain", NODE, "--json").document["guests"]
 
-    changed(operator, tmp_path / "one", "node.drain", NODE)
+    operator.change(tmp_path / "one", "node.drain", NODE)
 
     drained = running(lab)
     assert drained.keys() == before.keys()
@@ -54,7 +49,7 @@ def test_everybody_leaves_as_foretold_and_comes_back(operator: Operator, lab: La
     assert ha.until(lambda ran: ran.exit in (0, 4)).node(NODE)["maintenance"] == "drained"
 
     # From another machine: the nodes know what was where.
-    changed(operator, tmp_path / "two", "node.undrain", NODE)
+    operator.change(tmp_path / "two", "node.undrain", NODE)
 
     ha.until(is_well)
     assert eventually(lambda: running(lab) == before, SETTLES), (running(lab), before)
@@ -65,7 +60,7 @@ def test_a_node_reboots_without_its_guests(operator: Operator, lab: Lab, ha: Ha,
     before, boots = running(lab), ha.boots()
 
     with bystander(lab) as lost:
-        changed(operator, tmp_path, "node.reboot", NODE)
+        operator.change(tmp_path, "node.reboot", NODE)
 
     assert lost == []
     assert ha.boots() == boots | {NODE: boots[NODE] + 1}
@@ -79,7 +74,7 @@ def test_a_node_is_switched_off_and_has_its_guests_back_later(
 ) -> None:
     before = running(lab)
 
-    changed(operator, tmp_path, "node.shutdown", NODE)
+    operator.change(tmp_path, "node.shutdown", NODE)
 
     others = [name for name in lab.names if name != NODE]
     assert running(lab, others).keys() == before.keys()
@@ -87,7 +82,7 @@ def test_a_node_is_switched_off_and_has_its_guests_back_later(
 
     lab.start(NODE)
     lab.settle()
-    changed(operator, tmp_path, "ha.maintenance", NODE, "off")
+    operator.change(tmp_path, "ha.maintenance", NODE, "off")
     ha.until(is_well)
     assert eventually(lambda: running(lab) == before, SETTLES), (running(lab), before)
 
@@ -98,10 +93,10 @@ def test_ha_moves_a_guest_there_and_back(operator: Operator, lab: Lab, ha: Ha, t
     refused = operator.fab("ha.migrate", "100", "pve02", "--plan", "--json")
     assert refused.document["refusals"] == ["DRN-W-0009:vm:100"]
 
-    changed(operator, tmp_path, "ha.migrate", "102", "pve02")
+    operator.change(tmp_path, "ha.migrate", "102", "pve02")
     assert running(lab)[102] == "pve02"
 
-    changed(operator, tmp_path, "ha.relocate", "102", NODE)
+    operator.change(tmp_path, "ha.relocate", "102", NODE)
     assert running(lab)[102] == NODE
 
 
@@ -114,5 +109,5 @@ def test_a_machine_with_snapshots_fails_to_go_live_as_was_said_and_goes_without_
     assert "HA has left vm:100 on pve01" in lines[-1]["steps"][0]["why"]
 
     assert lab.exec("pve01", ["sh", "-c", "qm delsnapshot 100 pre-upgrade && qm delsnapshot 100 base"])[0] == 0
-    changed(operator, tmp_path, *argv)
+    operator.change(tmp_path, *argv)
     assert running(lab)[100] == "pve02"

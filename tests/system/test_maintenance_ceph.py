@@ -12,7 +12,7 @@ from tests.support.ceph_lab import change, state, with_ceph, without_ceph
 from tests.support.changing import Changing
 from tests.system.conftest import Operator
 from tests.system.test_ha import Ha, ha, is_well, lab_cluster
-from tests.system.test_maintenance import NODE, changed
+from tests.system.test_maintenance import NODE
 
 __all__ = ["ha", "lab_cluster"]
 
@@ -52,12 +52,12 @@ def test_without_cephs_consent_no_node_goes_down(operator: Operator, ceph: Lab) 
 
 
 def test_noout_stays_while_a_node_is_off(operator: Operator, ceph: Lab, ha: Ha, tmp_path: Path) -> None:
-    changed(operator, tmp_path, "node.shutdown", NODE)
+    operator.change(tmp_path, "node.shutdown", NODE)
 
     assert "noout" in state(ceph)["flags"]
     assert state(ceph)["keys"] == {"pvefleet/noout": f"node.shutdown {NODE}"}
 
     ceph.start(NODE)
     ceph.settle()
-    changed(operator, tmp_path / "back", "node.undrain", NODE)
+    operator.change(tmp_path / "back", "node.undrain", NODE)
     ha.until(is_well)

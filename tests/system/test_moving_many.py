@@ -11,7 +11,7 @@ from lab.launch import free_block
 from tests.support.corosync_lab import eventually
 from tests.system.conftest import Operator
 from tests.system.test_ha import Ha, ha, is_well, lab_cluster
-from tests.system.test_maintenance import NODE, SETTLES, changed, running
+from tests.system.test_maintenance import NODE, SETTLES, running
 
 __all__ = ["ha", "lab_cluster"]
 
@@ -26,10 +26,10 @@ def test_all_that_run_on_a_node_move_by_one_command_and_back(
     leaving = [str(vmid) for vmid, node in before.items() if node == NODE]
     away = next(name for name in lab.names if name not in (NODE, before[100], before[102]))
 
-    changed(operator, tmp_path / "one", "guest.migrate", ",".join(leaving), away)
+    operator.change(tmp_path / "one", "guest.migrate", ",".join(leaving), away)
     assert {running(lab)[int(vmid)] for vmid in leaving} == {away}
 
-    changed(operator, tmp_path / "two", "guest.migrate", ",".join(leaving), NODE)
+    operator.change(tmp_path / "two", "guest.migrate", ",".join(leaving), NODE)
     ha.until(is_well)
     assert eventually(lambda: running(lab) == before, SETTLES), (running(lab), before)
 
@@ -42,8 +42,8 @@ def test_a_node_with_guests_leaves_the_cluster_and_nobody_goes_with_it(tmp_path:
         assert NODE in before.values()
 
         # Its target would be gone.
-        changed(operator, tmp_path / "none", "replication.delete", "101-0", "--confirm", "delete the copy of 101-0")
-        changed(operator, tmp_path / "one", "cluster.remove", NODE, "--drain", "--confirm", f"remove {NODE}")
+        operator.change(tmp_path / "none", "replication.delete", "101-0", "--confirm", "delete the copy of 101-0")
+        operator.change(tmp_path / "one", "cluster.remove", NODE, "--drain", "--confirm", f"remove {NODE}")
 
         others = [name for name in lab.names if name != NODE]
         assert lab.bmc(NODE) == "off"

@@ -170,7 +170,7 @@ def test_sixteen_nodes_take_less_than_fifteen_seconds_pair_by_pair(tmp_path_fact
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("many"), nodes=16, block=free_block(FIRST_BLOCK), blank=True, tied=True)
 
-    ran = Operator(shared("sixteen", start).hosts_toml).fab("cluster.preflight", "--json")
+    ran = Operator(shared("sixteen", start).hosts_toml, timed=True).fab("cluster.preflight", "--json")
 
     paths = [path for pair in ran.document["pairs"] for path in pair["paths"]]
     assert len(paths) == 16 * 15 * 2

@@ -38,12 +38,6 @@ def operator(lab: Lab) -> Operator:
     return Operator(lab.hosts_toml)
 
 
-def changed(operator: Operator, state: Path, *argv: str) -> None:
-    """Make a change to its end."""
-    code, lines, err = Changing(operator.hosts, state, *argv).end()
-    assert code == 0, (err, lines[-1:])
-
-
 def listed(lab: Lab) -> list[str]:
     """The nodelist, as the first node has it."""
     conf = lab.exec("pve01", ["cat", "/etc/corosync/corosync.conf"])[1].decode()
@@ -62,13 +56,13 @@ def alone(lab: Lab) -> bool:
 
 @pytest.mark.story("cluster.remove", "cluster.reset")
 def test_a_node_that_was_removed_and_boots_again_is_reset(operator: Operator, lab: Lab, tmp_path: Path) -> None:
-    changed(operator, tmp_path, "cluster.remove", "pve03", "--confirm", "remove pve03")
+    operator.change(tmp_path, "cluster.remove", "pve03", "--confirm", "remove pve03")
     assert listed(lab) == ["pve01", "pve02"]
     assert lab.bmc("pve03") == "off"
 
     lab.start("pve03")
     assert operator.until(("CFG-E-0009", "pve03")).exit == 5
-    changed(operator, tmp_path, "-H", "pve03", "cluster.reset", "--confirm", "reset pve03")
+    operator.change(tmp_path, "-H", "pve03", "cluster.reset", "--confirm", "reset pve03")
     assert operator.until(("CLU-W-0001", "pve03")).exit == 4
 
 
@@ -82,16 +76,16 @@ def test_a_join_that_hangs_as_nothing_gets_through_is_reset_and_joins_again(
     shell.out("pve03", CLOSED)
     shell.until("pve03", "grep -q pve03 /etc/corosync/corosync.conf")
     joining.kill()
-    changed(operator, tmp_path, "run.clean", "--run", run, "--yes")
+    operator.change(tmp_path, "run.clean", "--run", run)
     assert listed(lab) == ["pve01", "pve02", "pve03"]
 
     again = operator.fab(*join, PVEFLEET_STATE=str(tmp_path))
     assert (again.exit, "PFL-E-0026" in again.err) == (3, True), again.err
 
-    changed(operator, tmp_path, "-H", "pve03", "cluster.reset", "--confirm", "reset pve03")
+    operator.change(tmp_path, "-H", "pve03", "cluster.reset", "--confirm", "reset pve03")
     assert listed(lab) == ["pve01", "pve02"]
     shell.out("pve03", "nft delete table inet closed")
-    changed(operator, tmp_path, *join)
+    operator.change(tmp_path, "-H", "pve03", "cluster.join")
 
     assert listed(lab) == ["pve01", "pve02", "pve03"]
     assert operator.until().exit == 0

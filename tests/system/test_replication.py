@@ -15,7 +15,7 @@ from lab.client import Lab
 from tests.support.waiting import last_of
 from tests.system.conftest import SETTLE_SECONDS, Operator, Ran, mend
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.lab, pytest.mark.clocked, pytest.mark.timeout(240)]
 
 CFG = "/etc/pve/replication.cfg"
 STATE = "/var/lib/pve-manager/pve-replication-state.json"

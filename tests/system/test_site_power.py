@@ -11,7 +11,7 @@ from tests.support.changing import Changing
 from tests.support.corosync_lab import eventually
 from tests.system.conftest import Operator
 from tests.system.test_ha import Ha, ha, is_well, lab_cluster
-from tests.system.test_maintenance import SETTLES, changed, running
+from tests.system.test_maintenance import SETTLES, running
 
 __all__ = ["ha", "lab_cluster"]
 
@@ -26,7 +26,7 @@ def is_dark(lab: Lab) -> bool:
 def test_a_site_goes_off_and_comes_back(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
     before, boots = running(lab), ha.boots()
 
-    changed(operator, tmp_path / "one", "cluster.shutdown", "--confirm", "lab")
+    operator.change(tmp_path / "one", "cluster.shutdown", "--confirm", "lab")
 
     assert eventually(lambda: is_dark(lab), 30)
     assert ha.boots() == boots, "no watchdog has reset a node on the way"
@@ -35,7 +35,7 @@ def test_a_site_goes_off_and_comes_back(operator: Operator, lab: Lab, ha: Ha, tm
         lab.start(name)
     lab.settle()
     # From another machine: the nodes know what ran.
-    changed(operator, tmp_path / "two", "cluster.start")
+    operator.change(tmp_path / "two", "cluster.start")
 
     ha.until(is_well)
     assert eventually(lambda: running(lab) == before, SETTLES), (running(lab), before)
@@ -44,7 +44,7 @@ def test_a_site_goes_off_and_comes_back(operator: Operator, lab: Lab, ha: Ha, tm
 def test_a_start_waits_for_the_nodes(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
     """Begun while all is dark, killed as soon as guests are started, and gone on with by another machine."""
     before = running(lab)
-    changed(operator, tmp_path / "one", "cluster.shutdown", "--confirm", "lab")
+    operator.change(tmp_path / "one", "cluster.shutdown", "--confirm", "lab")
     assert eventually(lambda: is_dark(lab), 30)
 
     start = Changing(operator.hosts, tmp_path / "two", "cluster.start", "--yes")
@@ -53,7 +53,7 @@ def test_a_start_waits_for_the_nodes(operator: Operator, lab: Lab, ha: Ha, tmp_p
     start.until("up/", "intent")
     start.kill()
 
-    changed(operator, tmp_path / "three", "run.resume")
+    operator.change(tmp_path / "three", "run.resume")
 
     ha.until(is_well)
     assert eventually(lambda: running(lab) == before, SETTLES), (running(lab), before)

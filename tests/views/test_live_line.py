@@ -18,6 +18,8 @@ from pvefleet.views.present import present_aside
 from pvefleet.views.prompt import ask_yes
 from tests.support.terminal import standard_error, terminal
 
+pytestmark = pytest.mark.clocked
+
 ROOT = Path(__file__).resolve().parents[2]
 
 

@@ -25,6 +25,8 @@ from tests.support.presented import present
 from tests.support.swept import moments
 from tests.support.told_run import UNDISTURBED, told_run
 
+pytestmark = pytest.mark.clocked
+
 ROOT = Path(__file__).resolve().parents[2]
 FULL = "error: the result could not be written: No space left on device"
 
