@@ -125,7 +125,9 @@ class Agent:
         if self.stop:
             if not self._announced:
                 self._announce()
-            self.mode = "shutdown" if self.stop == "poweroff" else "restart"
+            # Maintenance overrides the policy: the manager sends nobody home to a node that is going down.
+            if self.mode != "maintenance" or self.stop == "restart":
+                self.mode = "shutdown" if self.stop == "poweroff" else "restart"
         elif status.get("node_request", {}).get(self._name, {}).get("maintenance"):
             self.mode = "maintenance"
         elif status.get("disarm") and self.state == WAIT:

@@ -190,6 +190,19 @@ def test_maintenance_drains_a_node_and_its_guests_come_back(cluster: Cluster) ->
     assert "maintenance_node" not in cluster.status["service_status"]["ct:101"]
 
 
+@pytest.mark.parametrize("how", ["reboot", "poweroff"])
+def test_nobody_is_sent_home_to_a_node_that_goes_down_in_maintenance(cluster: Cluster, how: str) -> None:
+    cluster.orders.append("enable-node-maintenance pve02")
+    cluster.until("ct:101", "relocate")
+    cluster.run(60)
+
+    cluster.agents["pve02"].stop = how
+    cluster.run(30)
+
+    service = cluster.status["service_status"]["ct:101"]
+    assert (service["state"], service.get("maintenance_node")) == ("started", "pve02")
+
+
 def test_a_stopping_agent_has_its_guests_frozen_and_leaves_in_good_order(cluster: Cluster) -> None:
     cluster.agents["pve01"].stop = "restart"
     cluster.run(30)
