@@ -118,6 +118,7 @@ def site_of(
         owner=f"{fleet.environment.user()}@{fleet.environment.hostname()}",
         tell=told,
         typed=Typed(fleet.environment, procedure.files if procedure else {}),
+        poll_seconds=fleet.policy.poll_seconds,
     )
 
 

@@ -11,6 +11,8 @@ from typing import Literal
 from pvefleet.core.evidence import Level
 from pvefleet.core.node_name import same_host
 
+POLL_SECONDS = 0.1
+"""Between two looks of a change that waits, unless the policy wants more."""
 MOST_SECONDS = 86400
 """What a node, or a command there, may be waited for at the very most."""
 
@@ -151,6 +153,7 @@ class Policy:
     Attributes:
         connect_seconds: how long reaching one node may take over all of its addresses.
         command_seconds: limit for a plain command of ``cluster.exec``.
+        poll_seconds: a change that waits for a step lets at least so much time pass between two looks at the nodes.
         parallel: how many nodes are worked on at the same time.
         tasks_per_node: how many guests are worked on at the same time on one node.
         tasks_per_storage: how many, all nodes together, whose disks are on the same shared storage.
@@ -171,6 +174,7 @@ class Policy:
     rpo_seconds: float | None = None
     evidence: Level | None = None
     snapshots: tuple[SnapshotPolicy, ...] = ()
+    poll_seconds: float = POLL_SECONDS
 
 
 @dataclass(frozen=True, slots=True)

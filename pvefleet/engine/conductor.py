@@ -216,7 +216,7 @@ class Conductor:
             further += 1
         self._pace.looked(began=began, ended=now, further=further)
         if not further and (watched or len(players) <= MANY):
-            pause = min(player.settling.pause(now) for player in players if player.settling is not None)
+            pause = min(one.settling.pause(now, self.site.poll_seconds) for one in players if one.settling is not None)
             time.pause(max(0.0, pause - watched))
 
     def _watch(self, players: Sequence[_Player]) -> float:

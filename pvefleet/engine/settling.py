@@ -7,12 +7,13 @@ from dataclasses import dataclass
 from math import ceil
 
 from pvefleet.cluster.verdict import Check, Verdict, first_unmet, unmet
+from pvefleet.core.inventory import POLL_SECONDS
 from pvefleet.core.words import duration
 from pvefleet.engine.procedure import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 
-_SOONEST, _LATEST = 0.1, 5.0
-"""Seconds between two looks at a cluster that is coming well again, at first and after a long time."""
+_LATEST = 5.0
+"""Seconds between two looks at a cluster that is coming well again, after a long time."""
 _LATE = 0.05
 """Seconds by which the look that ends a wait may be late: one that is early has to be made again."""
 _HELD = 1.0
@@ -96,8 +97,8 @@ class Settling:
         """Return the seconds until it is given up."""
         return max(0.0, self.start + self.within - now)
 
-    def pause(self, now: float) -> float:
-        """Return the seconds until another look is worth it.
+    def pause(self, now: float, soonest: float = POLL_SECONDS) -> float:
+        """Return the seconds until another look is worth it: *soonest* at least, unless all has only to stay well.
 
         A long wait spends a quarter of its time looking. The look that ends a hold ends when its time is over.
         """
@@ -105,7 +106,7 @@ class Settling:
             return max(0.0, min(_HELD, self.held_since + self.hold + _LATE - self._look - now))
         waited = now - self.start
         rest = min(3 * self._look, (waited - _EAGER) / 2)
-        return min(_LATEST, max(_SOONEST, self._look / 3, rest, waited / _SHARE))
+        return min(_LATEST, max(soonest, self._look / 3, rest, waited / _SHARE))
 
 
 def _exact(seconds: float) -> str:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Protocol, TypeVar
 
 from pvefleet.cluster.run import RunEvent
+from pvefleet.core.inventory import POLL_SECONDS
 from pvefleet.core.node import Node, Outcome
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
@@ -55,3 +56,4 @@ class Site:
     owner: str
     tell: Callable[[RunEvent], None]
     typed: Callable[[str], bytes] = _nothing_typed
+    poll_seconds: float = POLL_SECONDS

@@ -22,6 +22,8 @@ Keys = tuple[str, ...]
 
 _TOP_LINK = 7
 """corosync knows links 0 to 7."""
+_MOST = {"connect_seconds": MOST_SECONDS, "command_seconds": MOST_SECONDS, "poll_seconds": 5}
+"""The policy's numbers that have a limit of their own."""
 _NEVER = 1_000_000_000
 """Some 30 years: an age that means never."""
 
@@ -235,7 +237,7 @@ def _policy(value: object, keys: Keys) -> Policy:
     for name, number in _numbers(policy):
         if not 0 < number < math.inf:
             raise SchemaError((*keys, name), "must be more than 0")
-        if number > (most := MOST_SECONDS if name in ("connect_seconds", "command_seconds") else _NEVER):
+        if number > (most := _MOST.get(name, _NEVER)):
             raise SchemaError((*keys, name), f"must be {most} at most")
     return policy
 

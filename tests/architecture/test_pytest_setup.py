@@ -118,6 +118,7 @@ def test_a_sample_leaves_out_sweeps_alone(tmp_path: Path) -> None:
 
 
 def test_a_command_line_that_went_well_hides_no_failure(tmp_path: Path) -> None:
-    source = "from pvefleet.views import ending\ndef test(): ending.end_without_cleanup(); ending.earn(0); assert False"
+    source = f"import sys\nsys.path.append({str(ROOT)!r})\nfrom pvefleet.views import ending\n"
+    source += "def test(): ending.end_without_cleanup(); ending.earn(0); assert False"
 
-    assert run_pytest(tmp_path, source, PYTHONPATH=str(ROOT)).returncode == 1
+    assert run_pytest(tmp_path, source).returncode == 1

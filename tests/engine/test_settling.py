@@ -35,3 +35,12 @@ def test_a_step_that_measures_tells_a_time_even_if_the_first_look_finds_it_done(
 
     assert settling.judge(World(1).facts(), began=began, now=2.0) is None
     assert settling.judge(World(1).facts(), began=4.0, now=5.0).why == said
+
+
+def test_weak_nodes_are_spared_while_one_waits_and_watched_as_closely_while_all_has_to_stay_well() -> None:
+    waiting = Settling(STEP, (lambda _: unmet("not yet"),), start=0.0, within=100.0)
+    holding = Settling(STEP, (), start=0.0, within=100.0, hold=30.0)
+    for settling in (waiting, holding):
+        settling.judge(World(1).facts(), began=0.0, now=0.3)
+
+    assert (waiting.pause(0.3, 4.0), holding.pause(0.3, 4.0)) == (4.0, 1.0)

@@ -81,3 +81,10 @@ def everywhere(lab: Lab, *argv: str) -> list[tuple[int, bytes, bytes]]:
     """Run a command on every node at the same time; exit status, standard output and error of each."""
     with ThreadPoolExecutor(len(lab.names)) as pool:
         return list(pool.map(lambda name: lab.exec(name, argv), lab.names))
+
+
+def look_rarely() -> None:
+    """Have changes look less often at the labs that run: their nodes share two cores with all other tests."""
+    for lab in _running.values():
+        if "poll_seconds" not in (text := lab.hosts_toml.read_text()):
+            lab.hosts_toml.write_text(text.replace("\npolicy.", "\npolicy.poll_seconds = 1.2\npolicy.", 1))

@@ -22,7 +22,7 @@ from lab.launch import free_block
 from lab.spec import MIXED
 from tests.support import forked
 from tests.support.corosync_lab import as_made
-from tests.support.labs import at_rest, everywhere, is_sick, replace_later, seen_whole, shared, undisturbed
+from tests.support.labs import at_rest, everywhere, is_sick, look_rarely, replace_later, seen_whole, shared, undisturbed
 from tests.support.waiting import last_of
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -164,6 +164,13 @@ def well(operator: Operator, lab: Lab) -> bool:
         return False
     seen_whole(lab)
     return True
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_call(item: pytest.Item) -> None:
+    """Spare the processor in stories. All other tests on labs look as often as an operator's changes do."""
+    if item.get_closest_marker("story"):
+        look_rarely()
 
 
 def haste_of(request: pytest.FixtureRequest) -> float:
