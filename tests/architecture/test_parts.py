@@ -2,42 +2,55 @@
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
 import sys
 from collections import Counter
+from collections.abc import Sequence
 from itertools import chain
 
 import pytest
 
 from tests.parts import BEYOND_STORIES, PARTS, ROOT, USUAL, Part, main
 
+_COLLECT = """
+import json, sys, pytest
+for argv in json.loads(sys.argv[1]):
+    pytest.main(["--collect-only", "-q", "-p", "no:cacheprovider", "-p", "no:xdist", *argv])
+    print(end="\\f")
+"""
 
-def collected(*argv: str) -> list[str]:
-    run = [sys.executable, "-m", "pytest", "--collect-only", "-q", "-p", "no:cacheprovider", "-p", "no:xdist"]
-    said = subprocess.run([*run, *argv], cwd=ROOT, capture_output=True, text=True, timeout=100, check=False).stdout
-    return [line for line in said.splitlines() if "::" in line]
+
+def collected(*asked: Sequence[str]) -> list[list[str]]:
+    """Return the tests of each of these command lines, by one process that loads them once."""
+    argv = [sys.executable, "-c", _COLLECT, json.dumps(asked)]
+    said = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, timeout=500, check=True).stdout
+    return [[line for line in one.splitlines() if "::" in line] for one in said.split("\f")[:-1]]
 
 
-def of(part: Part) -> list[str]:
+def serial(part: Part) -> tuple[str, ...]:
     options = part.argv
     workers = options.index("-n")
-    return collected(*options[:workers], *options[workers + options[workers:].index("--dist") + 2 :])
+    return (*options[:workers], *options[workers + options[workers:].index("--dist") + 2 :])
 
 
 def test_every_test_on_a_lab_is_in_one_part() -> None:
-    parts = [part for part in PARTS if part.on_labs]
-    found = Counter(test for part in parts for test in of(part))
+    parts = (serial(part) for part in PARTS if part.on_labs)
+    every, *by_part = collected(("-m", BEYOND_STORIES, "tests/lab", "tests/fleet", "tests/system"), *parts)
+    found = Counter(chain(*by_part))
 
     assert len(found) > 700
     assert [test for test, times in found.items() if times > 1] == []
-    assert set(collected("-m", BEYOND_STORIES, "tests/lab", "tests/fleet", "tests/system")) == set(found)
+    assert set(every) == set(found)
 
 
 def test_every_marked_test_is_run_usually() -> None:
-    usual = [collected("-m", part.argv[1], *part.files) for part in USUAL if not part.patient]
+    parts = (("-m", part.argv[1], *part.files) for part in USUAL if not part.patient)
+    marked, *usual = collected(("-m", "story or alone or (clocked and not lab)", "tests"), *parts)
 
-    assert sorted(collected("-m", "story or alone or (clocked and not lab)", "tests")) == sorted(chain(*usual))
+    assert len(marked) > 500
+    assert sorted(marked) == sorted(chain(*usual))
 
 
 def test_no_other_folder_has_tests_on_a_lab() -> None:

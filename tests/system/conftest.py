@@ -212,10 +212,12 @@ def lab(lab_cluster: Lab, request: pytest.FixtureRequest) -> Iterator[Lab]:
         return
     if guests(lab_cluster) != before:
         replace_later()
-    elif not lab_cluster.spec.protects:
-        everywhere(lab_cluster, "sh", "-c", _RELEASE_WATCHDOG)
+    else:
+        everywhere(lab_cluster, "sh", "-c", _STOP_GUESTS + ("" if lab_cluster.spec.protects else _RELEASE_WATCHDOG))
 
 
+_STOP_GUESTS = "for id in 101 104; do [ ! -e /run/qemu-server/$id.pid ] || qm stop $id; done\n"
+"""Those that are off in a new lab."""
 _RELEASE_WATCHDOG = "[ ! -d /run/watchdog-mux.active ] || systemctl restart pve-ha-lrm pve-ha-crm"
 """HA holds it for minutes after its last guest has gone, and the next test would find a cluster that resets nodes."""
 
@@ -233,7 +235,9 @@ def mend(lab: Lab) -> None:
             lab.exec(node["name"], ["systemctl", "start", "pve-cluster", "corosync", "ssh"])
     lab.restore()
     # Not before: with pmxcfs hung this would hang as well.
-    everywhere(lab, "rm", "-rf", "/var/lib/pvefleet", "/etc/pve/priv/lock/pvefleet")
+    # A scheduler whose node went down in the middle of a pass has left its lock, for two minutes.
+    locks = (f"/etc/pve/priv/lock/{name}" for name in ("pvefleet", "file-replication_cfg"))
+    everywhere(lab, "rm", "-rf", "/var/lib/pvefleet", *locks)
     everywhere(lab, "sh", "-c", _START_GUESTS)
 
 
