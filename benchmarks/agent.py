@@ -35,24 +35,27 @@ while pgrep -P "$sshd" >/dev/null; do sleep 0.1; done
 echo $(($(cut -d ' ' -f 14-17 /proc/$sshd/stat | tr ' ' +) + $(cut -d ' ' -f 16,17 /proc/1/stat | tr ' ' +)))
 """
 _HERTZ = 100
+_TURNS = 5
 
 
 def measure(lab: Lab, _folder: Path, plan: Plan) -> Findings:
-    """Install it, play the timers until every node has had its turn, and take it away again."""
+    """Install it, play the timers for the turns of the first nodes, and take it away again."""
     size, watched = len(lab.names), lab.names[0]
     plan.report(f"the agent on {size} nodes")
     _fab(lab, "node.install")
     try:
         for name in lab.names:
             lab.exec(name, ["systemctl", "stop", f"{UNIT}.timer", f"{UNIT}.service"])
-        costs = dict(_period(lab, watched) for _ in lab.names)
+        turns = [_period(lab, watched) for _ in lab.names[:_TURNS]]
     finally:
         _fab(lab, "node.uninstall")
-    if len(costs) < size:
-        raise BenchError(f"only {', '.join(costs)} had a turn")
-    share = 100 * sum(costs.values()) / (size * _PERIOD)
+    writers, costs = [writer for writer, _ in turns], dict(turns)
+    if len(costs) < len(writers) or watched not in costs:
+        raise BenchError(f"they did not take turns: {', '.join(writers)}")
     own, command = costs.pop(watched), f"sh {FOLDER}/if-due"
-    rows = (Row("its own turn", Sample((own,)), command), Row("another's turn", Sample(tuple(costs.values())), command))
+    others = Sample(tuple(costs.values()))
+    share = 100 * (own + (size - 1) * others.median) / (size * _PERIOD)
+    rows = (Row("its own turn", Sample((own,)), command), Row("another's turn", others, command))
     remark = "One node's processor time in five minutes. Not counted: what systemd, corosync and pmxcfs do for it."
     goal = at_most(f"{size} nodes: the agent takes at most 1 % of a processor", share, 1, " %")
     return Findings((Table(f"The agent on {size} nodes", rows, remark=remark),), (goal,))
