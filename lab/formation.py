@@ -41,7 +41,7 @@ def corosync_conf(spec: LabSpec, *, version: int = 1) -> str:
     interfaces = [line for link in LINKS for line in ("  interface {", f"    linknumber: {link}", "  }")]
     # At corosync's own pace of 20 a second, the join messages of 32 nodes alone take all of two cores, for ever.
     join = [f"  join: {_JOIN_PER_NODE * spec.nodes}"] if spec.nodes > SMALL else []
-    # After each message the token goes round 30 times before it rests: with hasty daemons, a quarter of all the work.
+    # After each message the token goes round 30 times before it rests, and hasty daemons send many.
     rests = ["  seqno_unchanged_const: 3"] if spec.haste > 1 else []
     lines = [
         "logging {",

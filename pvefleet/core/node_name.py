@@ -33,14 +33,14 @@ def same_host(one: str, other: str) -> bool:
     return one == other or (node_name(one) == node_name(other) and not ("." in one and "." in other))
 
 
-def hint_at(typed: str, known: Iterable[str]) -> str:
-    """Return what to say of a name that no node has: the one node that it is a slip for, else all that there are.
+def hint_at(typed: str, known: Iterable[str], *, otherwise: str = "") -> str:
+    """Return what to say of a name that no node has: the node that it is a slip for, else *otherwise*, else all nodes.
 
     No other node is suggested, however near its name: ``pve2`` is a slip for pve02, ``pve04`` none for pve03.
     """
     names = list(known)
     slips = [name for name in names if _is_slip(typed, name)]
-    return f"did you mean {slips[0]}?" if len(slips) == 1 else f"known: {', '.join(names)}"
+    return f"did you mean {slips[0]}?" if len(slips) == 1 else otherwise or f"known: {', '.join(names)}"
 
 
 def _is_slip(typed: str, name: str) -> bool:

@@ -112,8 +112,8 @@ def _other_name(name: str, known: Iterable[str], sign: str, *, guess: bool = Tru
     names = [sign + other for other in known]
     if not names:
         return "hosts.toml has none"
-    hint = hint_at(sign + name, names)
-    return (guess and hint.startswith("known") and similar(sign + name, names)) or hint
+    nearest = similar(sign + name, names) if guess else ""
+    return hint_at(sign + name, names, otherwise=nearest)
 
 
 def _parse(path: Path) -> dict[str, Any]:
