@@ -52,7 +52,8 @@ def guest(lab: Lab, ha: Ha) -> Iterator[str]:
 
 def starts_again(lab: Lab, ha: Ha) -> None:
     """Wait until HA looks after the guest again, and it runs."""
-    assert ha.until(is_well).exit == 0
+    # The lab's guests have their disks on one node alone.
+    assert ha.until(is_well).findings == [("HAV-W-0034", "lab")]
     started = 'until [ "$(qm status 900)" = "status: running" ]; do sleep 0.2; done'
     assert lab.exec("pve01", ["sh", "-c", started])[0] == 0
 
