@@ -90,6 +90,13 @@ class Lab:
             LabError: something is missing on this machine, a lab is running there, or it did not come up.
         """
         spec = LabSpec(nodes, pve, blank, guests, token, block, prefix, scale, ha, haste)
+        return cls.of(spec, state_dir, tied=tied, report=report)
+
+    @classmethod
+    def of(
+        cls, spec: LabSpec, state_dir: Path, *, tied: bool = False, report: Callable[[str], None] = lambda _line: None
+    ) -> Lab:
+        """The same as :meth:`up`, for a lab that looks like *spec*."""
         host.check()
         base = rootfs.ensure(spec.suite, rootfs.cache_dir(), report)
         folder = StateDir(Path(state_dir).absolute())

@@ -35,10 +35,10 @@ def corosync_conf(spec: LabSpec, *, version: int = 1) -> str:
     """The corosync.conf of the whole lab, laid out as ``pvecm create`` and ``pvecm add`` write it."""
     nodes = []
     for node in spec.members:
-        rings = [f"    ring{link}_addr: {node.address(link)}" for link in LINKS]
+        rings = [f"    ring{link}_addr: {node.address(link)}" for link in spec.rings]
         fields = [f"    name: {node.name}", f"    nodeid: {node.id}", "    quorum_votes: 1", *rings]
         nodes += ["  node {", *fields, "  }"]
-    interfaces = [line for link in LINKS for line in ("  interface {", f"    linknumber: {link}", "  }")]
+    interfaces = [line for link in spec.rings for line in ("  interface {", f"    linknumber: {link}", "  }")]
     # At corosync's own pace of 20 a second, the join messages of 32 nodes alone take all of two cores, for ever.
     join = [f"  join: {_JOIN_PER_NODE * spec.nodes}"] if spec.nodes > SMALL else []
     # After each message the token goes round 30 times before it rests, and hasty daemons send many.
@@ -58,7 +58,7 @@ def corosync_conf(spec: LabSpec, *, version: int = 1) -> str:
         "}",
         "",
         "totem {",
-        f"  cluster_name: {state.CLUSTER_NAME}",
+        f"  cluster_name: {spec.cluster}",
         f"  config_version: {version}",
         *interfaces,
         "  ip_version: ipv4-6",
@@ -182,7 +182,7 @@ def _lacking(machine: Machine, spec: LabSpec) -> str:
 
 
 def _looked_at(machine: Machine, spec: LabSpec) -> str:
-    if not spec.blank and (lack := lacking_membership(machine, spec.nodes)):
+    if not spec.blank and (lack := lacking_membership(machine, spec.nodes, spec.links)):
         return lack
     done = machine.run(["sh", "-c", _WRITABLE], timeout=30)
     if done.returncode != 0:
@@ -197,15 +197,15 @@ def lacking_votes(machine: Machine, nodes: int) -> str:
     return "" if votes and int(votes[1]) == nodes else f"sees {votes[1] if votes else 'no'} votes of {nodes}"
 
 
-def lacking_membership(machine: Machine, nodes: int) -> str:
+def lacking_membership(machine: Machine, nodes: int, links: int) -> str:
     """What a node lacks of its membership: votes or links; nothing where it has all."""
     text = machine.run(["sh", "-c", _CLUSTER], timeout=20).stdout.decode(errors="replace")
     votes = _VOTES.search(text)
     if "Quorate:          Yes" not in text or votes is None or int(votes[1]) != nodes:
         return f"sees {votes[1] if votes else 'no'} votes of {nodes}"
     connected = text.count("enabled connected")
-    if connected != (nodes - 1) * len(LINKS):
-        return f"has {connected} links connected of {(nodes - 1) * len(LINKS)}"
+    if connected != (nodes - 1) * links:
+        return f"has {connected} links connected of {(nodes - 1) * links}"
     return ""
 
 

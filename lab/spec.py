@@ -70,6 +70,9 @@ class LabSpec:
         scale: factor on the delays that the emulated commands copy from genuine clusters.
         ha: are sample guests under HA? Never in a blank lab or one of more than `SMALL` nodes.
         haste: HA's rounds and the scheduler's passes come so many times as often as `scale` says; no limit changes.
+        names: what the nodes are called, in the place of the prefix and their numbers.
+        cluster: the cluster's name.
+        links: on how many of the two networks corosync talks.
     """
 
     nodes: int = 3
@@ -82,6 +85,9 @@ class LabSpec:
     scale: float = 0.25
     ha: bool = True
     haste: float = 1.0
+    names: tuple[str, ...] = ()
+    cluster: str = "lab"
+    links: int = len(LINKS)
 
     def __post_init__(self) -> None:
         """Refuse what cannot work before anything is touched.
@@ -103,6 +109,15 @@ class LabSpec:
             )
         if not re.fullmatch("[A-Za-z][A-Za-z0-9]{0,11}", self.prefix):
             raise LabError(f"node names start with a letter, then up to 11 letters and digits, not {self.prefix!r}")
+        # JSON has lists.
+        object.__setattr__(self, "names", tuple(self.names))
+        if self.names and len(set(self.names) - {QNETD, "rootfs"}) != self.nodes:
+            raise LabError(f"{self.nodes} nodes need as many names, and none is {QNETD} or rootfs")
+        for name in (*self.names, self.cluster):
+            if not re.fullmatch("[A-Za-z0-9][A-Za-z0-9_-]{0,62}", name):
+                raise LabError(f"a name has letters, digits and dashes, not {name!r}")
+        if not 1 <= self.links <= len(LINKS):
+            raise LabError(f"corosync has 1 or {len(LINKS)} links in a lab, not {self.links}")
 
     @property
     def token_ms(self) -> int:
@@ -127,7 +142,13 @@ class LabSpec:
     @property
     def members(self) -> tuple[NodeSpec, ...]:
         """The nodes in order of their ids."""
-        return tuple(NodeSpec(f"{self.prefix}{number:02}", number, self.block) for number in range(1, self.nodes + 1))
+        names = self.names or [f"{self.prefix}{number:02}" for number in range(1, self.nodes + 1)]
+        return tuple(NodeSpec(name, number, self.block) for number, name in enumerate(names, 1))
+
+    @property
+    def rings(self) -> tuple[int, ...]:
+        """The links that corosync uses."""
+        return LINKS[: self.links]
 
     @property
     def qnetd(self) -> NodeSpec:

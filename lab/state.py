@@ -11,7 +11,6 @@ from pathlib import Path
 from lab.errors import LabError
 from lab.spec import BMC_PORT, LINKS, OUTSIDE_PORT, LabSpec
 
-CLUSTER_NAME = "lab"
 BMC_USER = "fleet"
 _CLAIM_TRIES = 20
 
@@ -161,7 +160,7 @@ def hosts_toml_text(spec: LabSpec, fingerprint: str = "") -> str:
         "# Written by `inv lab.up`; the next one writes it anew.",
         'known_hosts = "known_hosts"',
         "",
-        f"[clusters.{CLUSTER_NAME}]",
+        f"[clusters.{spec.cluster}]",
         "default = true",
         "policy.connect_seconds = 4    # a node of the lab is near, or silent",
         'user = "root"',
@@ -169,17 +168,17 @@ def hosts_toml_text(spec: LabSpec, fingerprint: str = "") -> str:
     ]
     for node in spec.members:
         first, *others = (f'"{node.outside(link)}:{OUTSIDE_PORT}"' for link in LINKS)
-        links = ", ".join(f'"{node.address(link)}"' for link in LINKS)
+        links = ", ".join(f'"{node.address(link)}"' for link in spec.rings)
         lines += [
             "",
-            f"[clusters.{CLUSTER_NAME}.nodes.{node.name}]",
+            f"[clusters.{spec.cluster}.nodes.{node.name}]",
             f"address = {first}",
             f"alternatives = [{', '.join(others)}]",
             f"links = [{links}]",
         ]
         if fingerprint:
             lines += [
-                f"[clusters.{CLUSTER_NAME}.nodes.{node.name}.bmc]",
+                f"[clusters.{spec.cluster}.nodes.{node.name}.bmc]",
                 'type = "redfish"',
                 f'address = "{node.bmc}:{BMC_PORT}"',
                 f'user = "{BMC_USER}"',

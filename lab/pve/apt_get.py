@@ -2,16 +2,21 @@
 
 `/var/lib/pvelab/apt/mirror` has the steps of the upgrade that waits there, as `apt-get -s` prints them, such as
 `Inst pve-manager [9.2.11] (9.2.12 Proxmox Debian Repository:stable [all])`. `update` takes it over. A file `refused`
-beside it has what a source answers that cannot be read; `conffiles` names files that an upgrade finds changed. Whatever
-else is asked goes to Debian's own apt-get.
+beside it has what a source answers that cannot be read; `conffiles` names files that an upgrade finds changed.
+An upgrade of pve-manager from 8 to 9.2 makes the node play that release.
+Whatever else is asked goes to Debian's own apt-get.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import sys
 import time
 from pathlib import Path
+
+from .layout import NODE_JSON
+from .pveversion import PVECFG, pvecfg
 
 REAL = "/usr/bin/apt-get.real"
 APT_DIR = Path("/var/lib/pvelab/apt")
@@ -84,6 +89,8 @@ def _upgrade(folder: Path, dpkg: Path, seconds: float) -> int:
             kernel = name.removeprefix("proxmox-kernel-").removesuffix("-signed")
             Path("/boot").mkdir(exist_ok=True)
             Path(f"/boot/vmlinuz-{kernel}").touch()
+        if line.startswith("Inst pve-manager [8.") and " (9.2." in line:
+            _become("9.2")
     for changed in steps(folder, "conffiles"):
         print(
             f"\nConfiguration file '{changed}'\n ==> Modified (by you or by a script) since installation.\n"
@@ -93,6 +100,12 @@ def _upgrade(folder: Path, dpkg: Path, seconds: float) -> int:
     (folder / "lists").write_text("")
     update.unlink()
     return 0
+
+
+def _become(release: str) -> None:
+    """Play another release from now on; daemons do once they are started anew."""
+    NODE_JSON.write_text(json.dumps(json.loads(NODE_JSON.read_text()) | {"pve": release}) + "\n")
+    Path("/", PVECFG).write_text(pvecfg(release))
 
 
 def run(argv: list[str], folder: Path, dpkg: Path, seconds: float) -> int | None:

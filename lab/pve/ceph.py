@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Collection
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
+from typing import Any
 
 from . import cfs
 from .layout import ETC_PVE
@@ -20,6 +21,7 @@ from .layout import ETC_PVE
 CONF, STATE = "ceph.conf", "ceph-lab.json"
 """In /etc/pve: what makes a node have a Ceph, and the text of a :class:`Ceph`."""
 _EBUSY, _EINVAL, _ENOENT = 16, 22, 2
+_NEARLY_FULL = 0.85
 _NO_CONF = "Error initializing cluster client: ObjectNotFound('RADOS object not found (error calling conf_read_file)')"
 
 
@@ -43,6 +45,7 @@ class Ceph:
         out: OSDs that no data belongs on.
         states: placement groups that are in another state than follows from the OSDs, and how many.
         keys: what `ceph config-key` keeps.
+        used: how full each OSD is, from 0 to 1.
     """
 
     mons: list[str]
@@ -57,6 +60,8 @@ class Ceph:
     pgs: int = 33
     size: int = 3
     min_size: int = 2
+    used: float = 0.07
+    full_ratio: float = 0.95
 
     @property
     def text(self) -> str:
@@ -80,11 +85,37 @@ class Ceph:
                 return self._osds_may_stop([int(one.removeprefix("osd.")) for one in ids], alive)
             case ["mon", "ok-to-stop", *ids] if ids:
                 return self._mons_may_stop(ids, quorum)
+            case ["health", *_] | ["osd", "tree", *_] | ["osd", "df"] | ["versions"]:
+                return Said(out=self._told(words, quorum, alive))
+            case ["osd", "out", number]:
+                self.out = sorted({*self.out, int(number)})
+                return Said(err=f"marked out osd.{number}. \n")
+            case ["osd", "safe-to-destroy", number]:
+                if any(int(number) in osds for osds in self._placed()):
+                    return Said(_EBUSY, "", f"Error EBUSY: OSD(s) {number} have pgs currently mapped to them.\n")
+                return Said(err=f"OSD(s) {number} are safe to destroy without reducing data durability.\n")
+            case ["osd", "set-full-ratio", ratio]:
+                self.full_ratio = float(ratio)
+                return Said(err=f"osd set-full-ratio {ratio}\n")
             case ["config-key", verb, key, *value]:
                 return self._key(verb, key, " ".join(value))
         return Said(
             _EINVAL, "", f"no valid command found; {' '.join(words)} is not emulated\nError EINVAL: invalid command"
         )
+
+    def _told(self, words: list[str], quorum: list[str], alive: Collection[str]) -> str:
+        """What is printed for people: the facts of the genuine text, not its columns."""
+        if words[0] == "versions":
+            return '{\n    "overall": {\n        "ceph version 19.2.3 squid (stable)": 1\n    }\n}\n'
+        if words[0] == "health":
+            checks = self._checks(alive, len(quorum))
+            summary = "; ".join(one["summary"]["message"] for one in checks.values())
+            details = [f"[WRN] {name}: {one['summary']['message']}\n" for name, one in checks.items()]
+            return f"{_health(checks)} {summary}".rstrip() + "\n" + "".join(details if "detail" in words else ())
+        up = self.up(alive)
+        rows = [(int(one), node, "up" if int(one) in up else "down") for one, node in self.osds.items()]
+        shown = [row for row in sorted(rows) if "down" not in words or row[2] == "down"]
+        return "".join(f"osd.{number}  {node}  {state}  {self.used:.0%}\n" for number, node, state in shown)
 
     def up(self, alive: Collection[str]) -> set[int]:
         """The OSDs that run."""
@@ -93,7 +124,9 @@ class Ceph:
     def _placed(self) -> list[list[int]]:
         """The OSDs of each placement group: on as many nodes as it has copies."""
         nodes = sorted(set(self.osds.values()))
-        there = {node: sorted(int(one) for one, its in self.osds.items() if its == node) for node in nodes}
+        every = {node: sorted(int(one) for one, its in self.osds.items() if its == node) for node in nodes}
+        # What an OSD held that is out goes to the others of its node.
+        there = {node: [one for one in osds if one not in self.out] or osds for node, osds in every.items()}
         copies = min(self.size, len(nodes))
         return [
             [there[node][at % len(there[node])] for node in (nodes[(at + copy) % len(nodes)] for copy in range(copies))]
@@ -108,8 +141,14 @@ class Ceph:
             found["active+clean" if whole else f"{'active+' if there >= self.min_size else ''}undersized+degraded"] += 1
         return found
 
-    def _status(self, quorum: list[str], alive: Collection[str]) -> dict[str, object]:
+    def _checks(self, alive: Collection[str], monitors: int) -> dict[str, dict[str, Any]]:
         up, checks = self.up(alive), {}
+        if away := len(self.mons) - monitors:
+            checks["MON_DOWN"] = _check(f"{away}/{len(self.mons)} mons down", away)
+        if self.used >= self.full_ratio:
+            checks["OSD_FULL"] = _check(f"{len(up)} full osd(s)", len(up)) | {"severity": "HEALTH_ERR"}
+        elif self.used >= _NEARLY_FULL:
+            checks["OSD_NEARFULL"] = _check(f"{len(up)} nearfull osd(s)", len(up))
         states = self._states(alive)
         degraded = sum(number for state, number in states.items() if "degraded" in state)
         if down := set(map(int, self.osds)) - up - set(self.out):
@@ -118,9 +157,13 @@ class Ceph:
             checks["PG_DEGRADED"] = _check(f"Degraded data redundancy: {degraded} pgs degraded", degraded)
         if "noout" in self.flags:
             checks["OSDMAP_FLAGS"] = _check("noout flag(s) set", 1)
+        return checks
+
+    def _status(self, quorum: list[str], alive: Collection[str]) -> dict[str, object]:
+        up, states, checks = self.up(alive), self._states(alive), self._checks(alive, len(quorum))
         return {
             "fsid": self.fsid,
-            "health": {"status": "HEALTH_WARN" if checks else "HEALTH_OK", "checks": checks, "mutes": []},
+            "health": {"status": _health(checks), "checks": checks, "mutes": []},
             "election_epoch": 14,
             "quorum": [self.mons.index(name) for name in quorum],
             "quorum_names": quorum,
@@ -224,7 +267,11 @@ def _document(told: dict[str, object], *, is_json: bool) -> Said:
     return Said(out=f"\n{_json(told)}\n")
 
 
-def _check(message: str, count: int) -> dict[str, object]:
+def _health(checks: dict[str, dict[str, Any]]) -> str:
+    return min((one["severity"] for one in checks.values()), default="HEALTH_OK")
+
+
+def _check(message: str, count: int) -> dict[str, Any]:
     return {"severity": "HEALTH_WARN", "summary": {"message": message, "count": count}, "muted": False}
 
 

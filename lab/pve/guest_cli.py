@@ -18,6 +18,7 @@ from .layout import ETC_PVE, NodeSettings, node_name
 from .replication import config as replication_config
 from .snapshots import Snapshots
 from .tasks import Task
+from .zfs import keys
 from .zfs.store import Store
 
 Options = dict[str, str]
@@ -113,6 +114,8 @@ def activate(kind: Kind, options: Options) -> None:
         if not volume.storage.is_on(node_name()):
             raise CommandError(f"storage '{volume.storage.name}' is not available on node '{node_name()}'")
         if storage.exists(volume, store):
+            if volume.storage.is_zfs and keys.status(store, volume.dataset) == keys.LOCKED:
+                raise CommandError(f"zfs error: cannot mount '{volume.dataset}': encryption key not loaded")
             continue
         if volume.name.rpartition("/")[2].startswith("vm-") and "cloudinit" in volume.name:
             storage.allocate(volume, 4 << 20, store)

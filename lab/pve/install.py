@@ -14,19 +14,31 @@ from typing import Any
 
 from . import quick
 from .layout import DOMAIN
-from .pveversion import dpkg_entry, pvecfg
+from .pveversion import PVECFG, dpkg_entry, pvecfg
 from .unit_texts import ENABLED, UNITS
 
 LIB = "usr/lib/pvelab"
 SYSTEM_COMMANDS = ("systemctl", "journalctl", "systemd-run", "timedatectl", "hostnamectl")
 DPKG_STATUS = "var/lib/dpkg/status"
-PVECFG = "usr/share/perl5/PVE/pvecfg.pm"
 APT_GET = "usr/bin/apt-get"
-COMMANDS = ("pmxcfs", "pvecm", "pvenode", "pveproxy", "pveversion", "qm", "pct")
-STORAGE_COMMANDS = ("zfs", "zpool", "pvesm", "pvesr", "pvescheduler", "qemu-img", "lvs", "rbd", "ceph")
+COMMANDS = ("pmxcfs", "pvecm", "pvenode", "pveproxy", "pveversion", "pve8to9", "qm", "pct", "vzdump", "qmrestore")
+STORAGE_COMMANDS = ("zfs", "zpool", "pvesm", "pvesr", "pvescheduler", "qemu-img", "lvs", "rbd", "ceph", "pveceph")
 HA_COMMANDS = ("ha-manager", "pve-ha-crm", "pve-ha-lrm", "watchdog-mux")
 # where Debian or PVE has them: a login that is not root's does not find these
-IN_SBIN = ("qm", "pct", "zfs", "zpool", "pvesm", "lvs", *HA_COMMANDS, "reboot", "poweroff", "halt", "shutdown")
+IN_SBIN = (
+    "qm",
+    "pct",
+    "zfs",
+    "zpool",
+    "pvesm",
+    "lvs",
+    *HA_COMMANDS,
+    "reboot",
+    "poweroff",
+    "halt",
+    "shutdown",
+    "qmrestore",
+)
 MODULES = {
     "pmxcfs": "pmxcfs.main",
     "ha-manager": "ha.cli",

@@ -55,10 +55,19 @@ def _create(words: list[str], options: dict[str, str]) -> int:
     return 0
 
 
+def _restore(words: list[str], options: dict[str, str]) -> int:
+    from .vzdump import restore
+
+    usage = "pct restore <vmid> <ostemplate> [OPTIONS]"
+    arguments.count(words, usage, least=2)
+    return restore(LXC, arguments.vmid(words[0], usage), words[1], options)
+
+
 _COMMANDS = guest_cli.common(LXC) | {
     "list": _list,
     "status": _status,
     "create": _create,
+    "restore": _restore,
 }
 
 

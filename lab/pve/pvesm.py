@@ -69,6 +69,11 @@ def _list(words: list[str], options: Options) -> int:
     storages = storage.read()
     if words[0] not in storages:
         raise CommandError(f"storage '{words[0]}' does not exist")
+    if options.get("content") == "backup":
+        from . import vzdump
+
+        print(vzdump.listing(storages[words[0]], options.get("vmid", "")), end="")
+        return 0
     found = [
         (one, number)
         for one, number in _volumes(storages[words[0]], Store())

@@ -6,6 +6,7 @@ import os
 
 from .layout import NodeSettings
 
+PVECFG = "usr/share/perl5/PVE/pvecfg.pm"
 # release -> (pve-manager, its repository id, then what else differs between the releases)
 RELEASES: dict[str, tuple[str, str, dict[str, str]]] = {
     "9.2": ("9.2.11", "14a22df35955d97d", {}),

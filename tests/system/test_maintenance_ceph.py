@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from lab import scenes
 from lab.client import Lab
-from tests.support.ceph_lab import change, state, with_ceph, without_ceph
+from tests.support.ceph_lab import state, without_ceph
 from tests.support.changing import Changing
 from tests.system.conftest import Operator
 from tests.system.test_ha import Ha, ha, is_well, lab_cluster
@@ -22,7 +23,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
 @pytest.fixture
 def ceph(lab: Lab) -> Iterator[Lab]:
     """The lab, with Ceph on all of its nodes."""
-    with_ceph(lab)
+    scenes.ceph(lab)
     yield lab
     without_ceph(lab)
 
@@ -43,7 +44,7 @@ def test_a_node_with_ceph_reboots_under_noout(operator: Operator, ceph: Lab, ha:
 
 def test_without_cephs_consent_no_node_goes_down(operator: Operator, ceph: Lab) -> None:
     """One of its monitors was never brought back: two are left, and both are needed."""
-    change(ceph, mons=["gone", *ceph.names[1:]])
+    scenes.ceph(ceph, mons=["gone", *ceph.names[1:]])
 
     refused = operator.fab("node.reboot", NODE, "--plan", "--json")
 

@@ -1,4 +1,4 @@
-"""`zfs`: list, get, set, create, destroy, snapshot, rollback, rename, send, receive, mount -a."""
+"""`zfs`: list, get, set, create, destroy, snapshot, rollback, rename, send, receive, mount -a, load-key, unload-key."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from lab.pve import durations
 
-from . import listing, stream, values
+from . import keys, listing, stream, values
 from .store import DATA, FILESYSTEM, POOL, VOLUME, Store, ZfsError
 
 USAGE = 2
@@ -52,7 +52,23 @@ def _create(store: Store, argv: list[str]) -> None:
         properties["volsize"] = str(size)
         if "s" not in options:
             properties["refreservation"] = str(size)
+    if properties.get("keyformat") == "passphrase":
+        properties[keys.DIGEST] = keys.digest(sys.stdin.readline())
+        keys.load(name)
     store.create(name, VOLUME if "V" in options else FILESYSTEM, properties)
+
+
+def _load_key(store: Store, argv: list[str]) -> None:
+    """Each passphrase is a line of standard input."""
+    options, words = _options(argv, "a")
+    locked = [one.name for one in store.all() if keys.DIGEST in one.properties and not keys.is_loaded(one.name)]
+    names = locked if "a" in options else [_one(words, "dataset")]
+    for name in names:
+        if store.get(name).properties.get(keys.DIGEST) != keys.digest(sys.stdin.readline()):
+            raise ZfsError(f"Key load error: Incorrect key provided for '{name}'.")
+        keys.load(name)
+    if "a" in options and names:
+        print(f"{len(names)} / {len(names)} key(s) successfully loaded")
 
 
 def _pair(text: str) -> tuple[str, str]:
@@ -194,6 +210,8 @@ _COMMANDS: dict[str, Callable[[Store, list[str]], None]] = {
     "receive": _receive,
     "recv": _receive,
     "mount": _mount,
+    "load-key": _load_key,
+    "unload-key": lambda store, argv: keys.unload(store.get(_one(argv, "dataset")).name),
     "list": _list,
     "get": lambda store, argv: listing.get(store, *_options(argv, "Hprd:t:o:s:")),
 }

@@ -6,7 +6,7 @@ import re
 import time
 from dataclasses import dataclass
 
-from . import content
+from . import content, keys
 from .store import FILESYSTEM, POOL, POOL_BYTES, VOLUME, Dataset, Snapshot, Store, ZfsError
 
 EMPTY = {FILESYSTEM: 98304, VOLUME: 57344}
@@ -223,6 +223,8 @@ class Values:
             return "-"
         if not is_volume and key == "volblocksize":
             return "-"
+        if key == "keystatus":
+            return keys.status(self._store, dataset.name)
         if key == "encryption":
             return self._encryption(dataset.name)
         return dataset.properties.get(key, _DEFAULTS.get(key, "-"))

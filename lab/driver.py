@@ -1,0 +1,94 @@
+"""A lab for another program: ``python -m lab.driver FOLDER [SPEC]``.
+
+With SPEC, the fields of a :class:`LabSpec` as JSON, it starts one that ends with this process; without, it takes the
+one that runs in FOLDER. Each line of standard input is a JSON list: the name of one of :data:`ORDERS`, and its words.
+The start and each order are answered by a line of JSON: ``{}``, or ``{"error": "why"}``.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from lab import scenes
+from lab.client import Lab
+from lab.errors import LabError
+from lab.launch import free_block
+from lab.spec import LabSpec
+
+PASSWORD = "ROOT-PASSWORD"
+"""Stands for root's password in what is typed."""
+_FIRST_BLOCK = 21
+_SECONDS = 600.0
+
+
+def _shell(lab: Lab, node: str, text: str, typed: str = "") -> None:
+    password = lab.state.root_password.read_text().strip()
+    scenes.shell(lab, node, text, stdin=typed.replace(PASSWORD, password), seconds=_SECONDS)
+
+
+def _ceph(lab: Lab, *fields: str) -> None:
+    scenes.ceph(lab, **{name: json.loads(value) for name, _, value in (one.partition("=") for one in fields)})
+
+
+ORDERS: dict[str, Callable[..., object]] = {
+    "shell": _shell,
+    "kill": scenes.power_off,
+    "start": scenes.power_on,
+    "cut": lambda lab, node, link="": lab.cut(node, link=int(link) if link else None),
+    "heal": lambda lab, node, link="": lab.heal(node, link=int(link) if link else None),
+    "hang": Lab.hang,
+    "settle": Lab.settle,
+    "await-reset": scenes.await_reset,
+    "reinstall": scenes.reinstall,
+    "empty": scenes.empty,
+    "qdevice": scenes.qdevice,
+    "ceph": _ceph,
+}
+"""Each takes the lab, and words."""
+
+
+def obey(lab: Lab, words: Sequence[str]) -> None:
+    """Carry an order out.
+
+    Raises:
+        LabError: there is no such order, or it has failed.
+    """
+    if words[0] not in ORDERS:
+        raise LabError(f"the lab has no order {words[0]}: it has {', '.join(ORDERS)}")
+    try:
+        ORDERS[words[0]](lab, *words[1:])
+    except (TypeError, ValueError) as error:
+        raise LabError(f"{' '.join(words)}: not the words for it: {error}") from error
+
+
+def _answer(error: LabError | None = None) -> None:
+    print(json.dumps({"error": str(error)} if error else {}), flush=True)
+
+
+def main(folder: str, spec: str = "") -> None:
+    """Serve until standard input ends."""
+    try:
+        if spec:
+            lab = Lab.of(LabSpec(**json.loads(spec), block=free_block(_FIRST_BLOCK)), Path(folder), tied=True)
+        else:
+            lab = Lab.attach(Path(folder))
+    except LabError as error:
+        _answer(error)
+        return
+    _answer()
+    for line in sys.stdin:
+        try:
+            obey(lab, json.loads(line))
+        except LabError as error:
+            _answer(error)
+        else:
+            _answer()
+    if spec:
+        lab.down()
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

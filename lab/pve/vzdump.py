@@ -1,0 +1,87 @@
+"""`vzdump` to a storage of files, and the way back. An archive has its genuine name, and holds a JSON document.
+
+That has the configuration and the content of each machine's disk; a container's files are not kept.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from pathlib import Path
+
+from . import arguments, cfs, guest_cli, guest_config, guests, storage
+from .cfs import CommandError
+from .guests import LXC, QEMU, Kind
+from .layout import ETC_PVE
+from .tasks import Task
+from .tasks import run as run_task
+
+_FORMATS = {"qemu": "vma.zst", "lxc": "tar.zst"}
+_NAME = re.compile(r"vzdump-(qemu|lxc)-(\d+)-[\d_-]+\.(.+)")
+_SIZE = re.compile(r"size=(\d+)G")
+
+
+def _dump(words: list[str], options: dict[str, str]) -> int:
+    number = guest_cli.vmid(words, "vzdump {<vmid>} [OPTIONS]")
+    kind = LXC if number in guests.local(LXC) else QEMU
+    config = guest_cli.load(kind, number, 255)
+
+    def body(task: Task) -> None:
+        name = f"vzdump-{kind.name}-{number}-{time.strftime('%Y_%m_%d-%H_%M_%S')}.{_FORMATS[kind.name]}"
+        archive = storage.volume(f"{options.get('storage', 'local')}:backup/{name}").path
+        paths = {key: storage.volume(volid).path for key, volid in guest_config.volumes(kind, config).items()}
+        disks = {key: path.read_bytes().hex() for key, path in paths.items() if path.is_file()}
+        task.work()
+        archive.parent.mkdir(parents=True, exist_ok=True)
+        archive.write_text(json.dumps({"config": config, "disks": disks}))
+        print(f"INFO: Finished Backup of VM {number}\nINFO: Backup job finished successfully")
+
+    return run_task("vzdump", str(number), body, tag="vzdump")
+
+
+def restore(kind: Kind, number: int, archive: str, options: dict[str, str]) -> int:
+    """Make a guest of an archive, with new volumes.
+
+    Raises:
+        CommandError: the archive is not there, or a guest of that number is.
+    """
+    cfs.require_quorum()
+    if (owner := guests.owner(number)) is not None:
+        raise CommandError(f"unable to restore {kind.word} {number} - VM {number} already exists on node '{owner}'")
+    file = Path(archive) if archive.startswith("/") else storage.volume(archive).path
+    if not file.is_file():
+        raise CommandError(f"volume '{archive}' does not exist")
+    kept = json.loads(file.read_text())
+    config = {key: value for key, value in kept["config"].items() if key not in ("parent", "lock")}
+
+    def body(task: Task) -> None:
+        for key, volid in guest_config.volumes(kind, config).items():
+            size = _SIZE.search(config.pop(key))
+            wish = f"{options.get('storage', volid.partition(':')[0])}:{size[1] if size else 1}"
+            config[key] = guest_cli.allocate(wish, number, config, container=kind is LXC)
+            if key in kept["disks"]:
+                storage.volume(config[key].partition(",")[0]).path.write_bytes(bytes.fromhex(kept["disks"][key]))
+        task.work()
+        cfs.write(ETC_PVE / guests.path(kind, number), guests.text(config))
+
+    return guest_cli.task(kind, "restore", number, body)
+
+
+def listing(one: storage.Storage, vmid: str) -> str:
+    """What `pvesm list --content backup` prints of a storage; of one guest, unless *vmid* is empty."""
+    files = sorted(storage.Volume(one, "backup/x").path.parent.glob("vzdump-*")) if one.has_files else []
+    rows = [
+        (f"{one.name}:backup/{file.name}", found[3], file.stat().st_size, found[2])
+        for file in files
+        if (found := _NAME.fullmatch(file.name)) and vmid in ("", found[2])
+    ]
+    width = max([5, *(len(row[0]) for row in rows)])
+    lines = [f"{'Volid':<{width}} {'Format':<7} {'Type':<9} {'Size':>12} VMID"]
+    lines += [f"{volid:<{width}} {form:<7} {'backup':<9} {size:>12} {owner}" for volid, form, size, owner in rows]
+    return "".join(f"{line}\n" for line in lines)
+
+
+def main(argv: list[str]) -> int:
+    """Back one guest up."""
+    return cfs.run(lambda: _dump(*arguments.split(argv)))

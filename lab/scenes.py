@@ -1,0 +1,144 @@
+"""What takes several steps to set up on a lab: a QDevice, Ceph, a node that is installed anew or has no guests."""
+
+from __future__ import annotations
+
+import json
+import time
+from typing import Any
+
+from lab.client import Lab
+from lab.errors import LabError
+from lab.pve.ceph import CONF, STATE, Ceph
+from lab.spec import QNETD
+
+_SECONDS = 120.0
+_CEPH = f"/etc/pve/{STATE}"
+# Its host key stays, so that nobody has to be told a new one.
+_WIPE = """\
+for id in $(qm list | awk '$3 == "running" {print $6}'); do kill "$id"; done
+pkill -f '^/usr/bin/lxc-start'
+systemctl stop pve-ha-lrm pve-ha-crm pvescheduler pve-guests corosync-qdevice corosync pve-cluster
+rm -rf /var/lib/pve-cluster/* /var/lib/pve-cluster/.installed /var/lib/corosync/* /var/lib/pvefleet \
+  /etc/corosync/corosync.conf /etc/corosync/authkey /etc/corosync/qdevice/net/nssdb /var/lib/pve-manager/*.json
+[ "$1" = pool ] || zfs list -H -o name -d 1 rpool/data | grep '^rpool/data/' | xargs -rn1 zfs destroy -r
+set -e
+systemctl start pve-cluster
+pvecm updatecerts
+systemctl restart pveproxy
+systemctl start pve-ha-crm pve-ha-lrm pvescheduler
+"""
+_EMPTY = """\
+for conf in /etc/pve/local/*/*.conf; do
+  [ -e "$conf" ] || continue
+  id=${conf##*/} && id=${id%.conf}
+  case $conf in */lxc/*) program=pct sid=ct:$id ;; *) program=qm sid=vm:$id ;; esac
+  ! grep -qs "^${sid%:*}: $id\\$" /etc/pve/ha/resources.cfg || ha-manager remove "$sid" || exit
+  for job in $(pvesr list | awk -v id="$id" '$1 ~ "^" id "-" {print $1}'); do pvesr delete "$job" --force 1; done
+  ! $program status "$id" | grep -q running || $program stop "$id" || exit
+  $program destroy "$id" || exit
+done
+"""
+
+
+def shell(lab: Lab, node: str, text: str, *words: str, stdin: str = "", seconds: float = _SECONDS) -> str:
+    """Run shell text on a node, and return what it has printed.
+
+    Raises:
+        LabError: it has failed, or not ended.
+    """
+    try:
+        code, out, err = lab.exec(node, ["sh", "-c", text, "sh", *words], stdin=stdin.encode(), timeout=seconds)
+    except TimeoutError:
+        raise LabError(f"on {node}, this did not end within {seconds:g} s: {text}") from None
+    if code:
+        said = (err or out).decode(errors="replace").strip().splitlines() or [f"exit status {code}"]
+        raise LabError(f"on {node}, this has failed: {text.strip().splitlines()[-1]}: {said[-1]}")
+    return out.decode(errors="replace")
+
+
+def qdevice(lab: Lab) -> None:
+    """Give the cluster a QDevice, unless it has one."""
+    first = lab.names[0]
+    if "device {" in shell(lab, first, "cat /etc/pve/corosync.conf"):
+        return
+    host = lab.qnetd()
+    shell(lab, QNETD, "cat >>/root/.ssh/authorized_keys", stdin=shell(lab, first, "cat /root/.ssh/id_rsa.pub"))
+    shell(lab, first, 'ssh-keyscan -t ed25519 "$1" >>/root/.ssh/known_hosts && pvecm qdevice setup "$1" --force', host)
+    for name in lab.names:
+        shell(lab, name, "until corosync-qdevice-tool -s | grep -q 'State:.*Connected'; do sleep 0.3; done")
+
+
+def ceph(lab: Lab, **fields: Any) -> None:
+    """Give each node a monitor and two OSDs, unless there is a Ceph; then set *fields* of its state."""
+    osds = {str(number): lab.names[number // 2] for number in range(2 * len(lab.names))}
+    kept = shell(lab, lab.names[0], f"[ ! -e {_CEPH} ] || cat {_CEPH}")
+    for name in () if kept else lab.names:
+        files = (*(f"osd/ceph-{one}/whoami" for one, its in osds.items() if its == name), f"mon/ceph-{name}/store.db")
+        shell(lab, name, 'for one; do install -D /dev/null "/var/lib/ceph/$one"; done', *files)
+    state = json.loads(kept or Ceph(list(lab.names), osds).text) | fields
+    shell(lab, lab.names[0], f"cat >{_CEPH}; echo '[global]' >/etc/pve/{CONF}", stdin=json.dumps(state))
+
+
+def empty(lab: Lab, node: str) -> None:
+    """Destroy a node's guests, with their jobs and what HA has of them."""
+    shell(lab, node, _EMPTY)
+
+
+def reinstall(lab: Lab, node: str, keep: str = "") -> None:
+    """Make a node as it is after an installation, and leave it on; with *keep* ``pool`` its guests' disks stay."""
+    if _row(lab, node)["state"] == "off":
+        lab.cut(node)
+        lab.start(node)
+        shell(lab, node, "until mountpoint -q /etc/pve && systemctl -q is-active pveproxy ssh; do sleep 0.2; done")
+    shell(lab, node, _WIPE, keep)
+    lab.heal(node)
+    _missed(lab, node)
+
+
+def await_reset(lab: Lab, node: str) -> None:
+    """Wait until a node's watchdog has reset it.
+
+    Raises:
+        LabError: it has not.
+    """
+    boots, end = _row(lab, node)["boots"], time.monotonic() + _SECONDS
+    while _row(lab, node)["boots"] == boots:
+        if time.monotonic() > end:
+            raise LabError(f"{node} was not reset within {_SECONDS:g} s")
+        time.sleep(0.5)
+
+
+def power_off(lab: Lab, *nodes: str) -> None:
+    """Pull the plugs of those that are on, and wait until the others have missed them."""
+    for node in (one for one in nodes if _row(lab, one)["state"] != "off"):
+        lab.kill(node)
+    _missed(lab, *nodes)
+
+
+def _missed(lab: Lab, *nodes: str) -> None:
+    wait = 'for one; do while corosync-quorumtool -l | grep -qE " $one( |$)"; do sleep 0.2; done; done'
+    for other in (one for one in lab.names if one not in nodes and _row(lab, one)["state"] == "running"):
+        shell(lab, other, wait, *nodes)
+
+
+def power_on(lab: Lab, *nodes: str) -> None:
+    """Start nodes, each as soon as it is off.
+
+    Raises:
+        LabError: one does not go off.
+    """
+    end = time.monotonic() + _SECONDS
+    while on := [node for node in nodes if _row(lab, node)["state"] != "off"]:
+        if time.monotonic() > end:
+            raise LabError(f"still on: {', '.join(on)}")
+        time.sleep(0.2)
+    for node in nodes:
+        lab.start(node)
+
+
+def _row(lab: Lab, node: str) -> dict[str, Any]:
+    status = lab.status()
+    rows = [row for row in (*status["nodes"], status["qnetd"]) if row and row["name"] == node]
+    if not rows:
+        raise LabError(f"the lab has no node {node!r}")
+    return dict(rows[0])
