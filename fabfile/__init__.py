@@ -14,7 +14,7 @@ end_without_cleanup()
 
 from invoke import Collection
 
-from fabfile import cluster, guest, ha, node, replication, run, snapshot
+from fabfile import cluster, guest, ha, node, replication, run, runbook, snapshot
 from pvefleet.app.command_line import prepare_stock
 from pvefleet.app.heap import collect_rarely
 from pvefleet.app.scope import Targets
@@ -80,6 +80,6 @@ def parse(_, parser):
     return parsed(parser)
 
 
-ns = Collection(cluster, guest, ha, node, replication, run, snapshot, explain, completion, parse)
+ns = Collection(cluster, guest, ha, node, replication, run, runbook, snapshot, explain, completion, parse)
 ns.add_task(emergency, default=True)
 prepare_stock("fabric.main", ns)

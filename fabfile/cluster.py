@@ -33,7 +33,7 @@ def discover(c, address, user="", identity="", gateway="", fingerprint="", plan=
     return find(c.fleet, address, **login, plan=plan, yes=yes, as_json=c.as_json)
 
 
-@fleet(reads=True, local=True)
+@fleet(reads=True, local=True, pages=True)
 def status(c):
     """Show quorum, nodes, links, guests, findings.
 

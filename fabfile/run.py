@@ -32,10 +32,24 @@ def show(c, run=""):
     return show_run(c.fleet, run)
 
 
+@fleet(names=("run",), pages=True)
+def report(c, run=""):
+    """Show a run as a timeline, with quorum.
+
+    When each step waited at its gate, acted and ended, and what the nodes'
+    corosync said of quorum meanwhile. Without a name: the newest run.
+
+      fab run.report 20261125-0213 --html >run.html
+    """
+    from pvefleet.app.timeline import report_run
+
+    return report_run(c.fleet, run)
+
+
 @fleet(
     names=("run",),
     follows=True,
-    help={"yes": "Do not ask.", "confirm": "What was stated of silent nodes, once more: 'pve02 is off'."},
+    help={"yes": "Do not ask.", "confirm": "The text that the run waits for: 'pve02 is off', '3 done'."},
 )
 def resume(c, run="", yes=False, confirm=""):
     """Go on with a run, also from another machine.
@@ -51,7 +65,7 @@ def resume(c, run="", yes=False, confirm=""):
     from pvefleet.app.change import ChangeOptions
     from pvefleet.app.runs import resume_run
 
-    return resume_run(c.fleet, run, ChangeOptions(yes=yes, confirm=confirm, as_json=c.as_json))
+    return resume_run(c.fleet, run, ChangeOptions(yes=yes, confirm=confirm, as_json=c.as_json), c.commands)
 
 
 @fleet(names=("run",), follows=True, help={"yes": "Do not ask."})

@@ -19,8 +19,9 @@ from pathlib import Path
 from pvefleet.core.errors import UsageError
 from pvefleet.fleet.places import project_root
 
-LIBRARIES = ("invoke", "jc", "platformdirs", "rich")
-"""What is loaded on a node. Of rich and jc that is no module that needs another library."""
+LIBRARIES = ("invoke", "jc", "jinja2", "markdown-it-py", "markupsafe", "mdurl", "platformdirs", "rich")
+"""What is loaded on a node, without what is compiled. Of rich and jc that is no module that needs another library."""
+_PACKAGES = {"markdown-it-py": "markdown_it"}
 EARLIEST = 315532800
 """1980, where ZIP's time begins."""
 _LEFT_OUT = ("pvefleet/_beside/lab/", "pvefleet/_beside/tests/")
@@ -89,7 +90,7 @@ def _libraries() -> Iterator[tuple[str, bytes]]:
     """Yield the modules of the libraries, as they are installed here, and their licences."""
     for library in LIBRARIES:
         for file in distribution(library).files or ():
-            if file.suffix == ".py" and file.parts[0] == library:
+            if file.suffix == ".py" and file.parts[0] == _PACKAGES.get(library, library):
                 yield str(file), file.read_binary()
             elif file.parts[0].endswith(".dist-info") and file.name.upper().startswith("LICEN"):
                 yield f"licenses/{library}", file.read_binary()

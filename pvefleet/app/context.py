@@ -7,6 +7,7 @@ from typing import Any, NoReturn
 from invoke.config import Config
 from invoke.context import Context
 
+from pvefleet.app.own_commands import OwnCommands
 from pvefleet.fleet.fleet import Fleet
 
 
@@ -15,10 +16,12 @@ class FleetContext(Context):
 
     fleet: Fleet
     as_json: bool
+    commands: OwnCommands | None
+    """For a task that runs others; None under ``inv``."""
 
-    def __init__(self, config: Config, fleet: Fleet) -> None:
+    def __init__(self, config: Config, fleet: Fleet, commands: OwnCommands | None = None) -> None:
         super().__init__(config)
-        self._set(fleet=fleet, as_json=False)
+        self._set(fleet=fleet, as_json=False, commands=commands)
 
     def run(self, *_args: Any, **_kwargs: Any) -> NoReturn:
         """Refuse: on a workstation this would run a native command on the wrong machine."""

@@ -19,8 +19,9 @@ from invoke.tasks import Call, Task
 
 from pvefleet.app.context import FleetContext
 from pvefleet.app.on_node import from_files, of_a_node, this_node, without_nodes
+from pvefleet.app.own_commands import OwnCommands
 from pvefleet.app.program import LOCAL
-from pvefleet.app.scope import Targets, choose, with_unlisted
+from pvefleet.app.scope import CLUSTER, Targets, choose, with_default, with_unlisted
 from pvefleet.app.task import NODE_ARGUMENT, FleetTask, check_typed, report_error, task_path, usage
 from pvefleet.core.errors import ExitCode, PvefleetError, UsageError, worst_exit
 from pvefleet.core.inventory import MOST_SECONDS, NodeEntry
@@ -36,10 +37,11 @@ class FleetCall(Call):
     """A call of one of our tasks, with the fleet it is about."""
 
     fleet: Fleet
+    commands: OwnCommands
 
     def make_context(self, config: Any, **_more: Any) -> FleetContext:
         """Return the task's context. Later versions of Invoke hand in more; we need none of it."""
-        return FleetContext(config, self.fleet)
+        return FleetContext(config, self.fleet, self.commands)
 
 
 class FleetExecutor(Executor):
@@ -92,6 +94,7 @@ class FleetExecutor(Executor):
                 expanded.append(call)
                 continue
             ours = call.clone(into=FleetCall)
+            ours.commands = self._commands()
             call.task.check(call.kwargs)
             replay = next((name for name in ("replay", "offline") if call.kwargs.get(name)), "")
             if call.task.targets is Targets.NONE:
@@ -115,6 +118,13 @@ class FleetExecutor(Executor):
         """Keep every call: the same task twice is meant."""
         return calls
 
+    def _commands(self) -> OwnCommands:
+        """Return our commands, with the options of this command line that say how nodes are reached."""
+        given, on_node = self.core[0].args, self.config.get(LOCAL, False)
+        options = [f"--identity={typed_path(one).absolute()}" for one in given.identity.value or ()]
+        options += [f"--connect-timeout={seconds}"] if (seconds := given["connect-timeout"].value) else []
+        return OwnCommands(self.collection, tuple(options), on_node=on_node)
+
     def _fleet(self, task: FleetTask, hosts: str | None, words: str) -> Fleet:
         environment, stands_on = current(), ""
         if not self.config.get(LOCAL, False):
@@ -128,6 +138,7 @@ class FleetExecutor(Executor):
 
             environment = of_a_node(environment, task)
             inventory, stands_on = node_inventory(environment)
+        inventory = with_default(inventory, environment.variables.get(CLUSTER, ""))
         passphrase = cache(_asker(self.config, environment))
         every = replace(without_nodes(environment), inventory=inventory, stands_on=stands_on, passphrase=passphrase)
         if task.targets is not Targets.CLUSTERS:

@@ -84,4 +84,5 @@ def _planned(
 def _run_on(fleet: Fleet, entry: NodeEntry) -> str:
     """Return the run whose lease covers the node, by what any node and this machine know; empty where there is none."""
     known = copies.look(site_of(fleet))
-    return next((run.header.id for run in known.runs if not run.closed and entry.name in run.header.nodes), "")
+    changes = (run for run in known.runs if not (run.closed or run.of_runbook))
+    return next((run.header.id for run in changes if entry.name in run.header.nodes), "")

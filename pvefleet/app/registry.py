@@ -55,8 +55,26 @@ VIEWS = {
     "EvidenceReport": "pvefleet.evidence.view:print_evidence",
     "PowerReport": "pvefleet.evidence.power_view:print_power",
     "PrepareReport": "pvefleet.status.prepare_view:print_prepare",
+    "TimelineReport": "pvefleet.views.timeline:print_timeline",
+    "RunbookListReport": "pvefleet.runbooks.view:print_list",
+    "RunbookReport": "pvefleet.runbooks.view:print_runbook",
+    "PaperReport": "pvefleet.runbooks.paper_view:print_paper",
+    "LintReport": "pvefleet.runbooks.view:print_lint",
+    "RehearsalReport": "pvefleet.runbooks.view:print_rehearsal",
+    "DrillReport": "pvefleet.runbooks.drill_view:print_drill",
 }
 """By the class of the report."""
+
+PAGES = {
+    "StatusReport": "pvefleet.status.page_view:status_page",
+    "TimelineReport": "pvefleet.views.timeline:timeline_page",
+    "PaperReport": "pvefleet.runbooks.paper_view:paper_page",
+    "DrillReport": "pvefleet.runbooks.drill_view:drill_page",
+}
+"""The same for ``--html``."""
+
+RUNBOOKS = "pvefleet.runbooks.run_command"
+"""Who shows the run of a runbook, and goes on with it: that is no procedure."""
 
 PROCEDURES = {
     "cluster.acme-order": "pvefleet.certificates.acme:Order",
@@ -138,6 +156,18 @@ def view_of(report: Any) -> Callable[[Any, Any], None]:
     """Return the function that prints *report* on a console."""
     view: Callable[[Any, Any], None] = _object(VIEWS[type(report).__name__])
     return view
+
+
+def page_of(report: Any) -> Callable[[Any], str]:
+    """Return the function that makes a page of *report*."""
+    page: Callable[[Any], str] = _object(PAGES[type(report).__name__])
+    return page
+
+
+def of_runbooks(name: str) -> Callable[..., Any]:
+    """Return a function of :data:`RUNBOOKS`."""
+    found: Callable[..., Any] = _object(f"{RUNBOOKS}:{name}")
+    return found
 
 
 def _object(place: str) -> Any:

@@ -9,8 +9,9 @@ from typing import Any
 
 from pvefleet.app.change import ChangeOptions, site_of
 from pvefleet.app.consent import ask_now, consent, typed_text
-from pvefleet.app.registry import procedure_class
-from pvefleet.cluster.run import RunListReport, RunNoteReport, RunReport, RunRow, RunState, ShownRun
+from pvefleet.app.own_commands import OwnCommands
+from pvefleet.app.registry import of_runbooks, procedure_class
+from pvefleet.cluster.run import PASSED, RunListReport, RunNoteReport, RunReport, RunRow, RunState, ShownRun
 from pvefleet.core.errors import NotUnderstood, Refused, UsageError
 from pvefleet.core.fingerprint import Whose
 from pvefleet.core.node import Node
@@ -52,15 +53,27 @@ def _stray(run: str, known: Known) -> str:
 
 def show_run(fleet: Fleet, run: str = "") -> ShownRun | RunNoteReport:
     """Return one run in full; the newest where none is named."""
+    one = run_meant(fleet, run)
+    return shown_run(site_of(fleet), one) if isinstance(one, KnownRun) else one
+
+
+def run_meant(fleet: Fleet, run: str) -> KnownRun | RunNoteReport:
+    """Return the run of that name; the newest where none is named, or that there is none."""
     site = site_of(fleet)
     known = copies.look(site)
     if not run and not known.runs:
         return _nothing(fleet, known, "no run is known")
-    one = _named_run(site, known, run) if run else known.runs[0]
-    procedure = _procedure(one)
+    return _named_run(site, known, run) if run else known.runs[0]
+
+
+def shown_run(site: Site, one: KnownRun) -> ShownRun:
+    """Return what has become of a run."""
     doubt = [one.judgement.why] if one.judgement.whose is Whose.NOT_KNOWN and not one.closed else []
-    lanes = runs.lanes_of(one.header, procedure)
-    report = shown.report_of(one.header, one.entries, lanes, procedure)
+    if one.of_runbook:
+        report: RunReport = of_runbooks("shown")(one)
+    else:
+        procedure = _procedure(one)
+        report = shown.report_of(one.header, one.entries, runs.lanes_of(one.header, procedure), procedure)
     if report.state is RunState.RUNNING:
         report, doubt = _under_way(report, copies.worked_on(site.folder, one.header.id), doubt)
     fields = {name: getattr(report, name) for name in RunReport.__dataclass_fields__}
@@ -100,9 +113,14 @@ def pause_run(fleet: Fleet, run: str) -> RunNoteReport:
     return RunNoteReport(run, "it stops before its next step", told, tuple(one.node for one in said if one.value != 0))
 
 
-def resume_run(fleet: Fleet, run: str, options: ChangeOptions) -> RunReport | RunNoteReport:
-    """Go on with a run where its journal ends; with the newest that is open where none is named."""
-    return _take_up(fleet, run, options, "Go on with", runs.resume)
+def resume_run(
+    fleet: Fleet, run: str, options: ChangeOptions, commands: OwnCommands | None = None
+) -> RunReport | RunNoteReport:
+    """Go on with a run where its journal ends; with the newest that is open where none is named.
+
+    That of a runbook needs our *commands*.
+    """
+    return _take_up(fleet, run, options, "Go on with", runs.resume, commands=commands)
 
 
 def undo_run(fleet: Fleet, run: str, options: ChangeOptions) -> RunReport | RunNoteReport:
@@ -158,6 +176,7 @@ def _take_up(
     go: Callable[..., RunReport],
     *,
     ended: bool = False,
+    commands: OwnCommands | None = None,
 ) -> RunReport | RunNoteReport:
     with progress(as_json=options.as_json, quiet=options.unattended) as tell:
         site = site_of(fleet, tell)
@@ -168,6 +187,8 @@ def _take_up(
         run = found.header.id
         if found.closed:
             raise _over(found)
+        if found.of_runbook:
+            return _take_up_runbook(fleet, known, found, options, go, commands)
         procedure = _procedure(found)
         if found.judgement.whose is Whose.NOT_KNOWN:
             _claim(fleet, found, options)
@@ -184,6 +205,28 @@ def _take_up(
             _still_off(procedure, [name for name, _ in known.unread], options, fleet)
             ask_now(site, runs.lanes_of(found.header, procedure))
         return go(found, procedure, site, _next_epoch(known, run, last_epoch(found.entries)), holders)
+
+
+def _take_up_runbook(
+    fleet: Fleet,
+    known: Known,
+    found: KnownRun,
+    options: ChangeOptions,
+    go: Callable[..., RunReport],
+    commands: OwnCommands | None,
+) -> RunReport:
+    if go is runs.undo:
+        raise Refused(
+            "a runbook is not taken back: each change that it has made is a run of its own",
+            hint=f"fab run.list shows them; fab run.clean --run {found.header.id} closes this one",
+        )
+    if found.judgement.whose is Whose.NOT_KNOWN:
+        _claim(fleet, found, options)
+    if go is runs.clean:
+        report: RunReport = of_runbooks("close")(fleet, known, found, options)
+    else:
+        report = of_runbooks("resume")(fleet, known, found, options, commands)
+    return report
 
 
 def _over(run: KnownRun) -> Refused:
@@ -315,7 +358,11 @@ def _row(known: KnownRun) -> RunRow:
     header, ended, lanes = known.header, history(known.entries).ended, _lanes(known)
     steps: tuple[int, int | None] = len(ended), None
     left, summary = 0, ""
-    if lanes is not None:
+    if known.of_runbook:
+        with contextlib.suppress(NotUnderstood):
+            report: RunReport = of_runbooks("shown")(known)
+            summary, steps = report.summary, (sum(one.phase in PASSED for one in report.steps), len(report.steps))
+    elif lanes is not None:
         summary = _summary(known, _procedure(known))
         told = shown.told_steps(lanes, known.entries)
         steps = sum(step.id in ended for step in told), len(told)

@@ -13,6 +13,8 @@ from pvefleet.core.errors import UsageError
 if TYPE_CHECKING:  # every --list comes here for Targets, and needs no inventory
     from pvefleet.core.inventory import ClusterEntry, Inventory, NodeEntry
 
+CLUSTER = "PVEFLEET_CLUSTER"
+"""The variable that names the cluster which is meant where a command names no node."""
 _NODE = re.compile(r"\[?NODE(\.\.\.)?\]?")
 _HOST = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?\Z")
 
@@ -80,6 +82,15 @@ def with_unlisted(inventory: Inventory, hosts: str) -> tuple[Inventory, tuple[st
     new = tuple(NodeEntry(name, name, cluster, Endpoint("", 0)) for name in dict.fromkeys(strange))
     clusters = (replace(one, nodes=(*one.nodes, *new)) if one.name == cluster else one for one in inventory.clusters)
     return replace(inventory, clusters=tuple(clusters)), tuple(entry.name for entry in new)
+
+
+def with_default(inventory: Inventory, name: str) -> Inventory:
+    """Return hosts.toml with the cluster called *name* as the default one; as it is, without a name."""
+    names = [one.name for one in inventory.clusters]
+    if name and name not in names:
+        raise UsageError(f"{CLUSTER}={name}: there is no such cluster", hint=f"there are: {', '.join(names)}")
+    clusters = tuple(replace(one, default=one.name == name) for one in inventory.clusters)
+    return replace(inventory, clusters=clusters) if name else inventory
 
 
 def _default(inventory: Inventory) -> ClusterEntry:

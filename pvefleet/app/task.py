@@ -48,6 +48,7 @@ class FleetTask(Task[Any]):
         asks_to_apply: does it only plan unless ``--apply`` is given?
         unattended: is it run by a timer? Then it asks nothing, waits for others, and tells only what went wrong.
         lists: is its report a list of things with a name each? Then ``-o name`` prints these alone.
+        pages: can its report be a page? Then ``--html`` prints that.
         json_alone: has its report no other form?
         follows: does it tell events while it runs? Then ``--json`` prints lines, the report last.
         names: arguments that are given by their place, in order; those with a default may be left out. ``node`` names
@@ -72,6 +73,7 @@ class FleetTask(Task[Any]):
         asks_to_apply: bool = False,
         unattended: bool = False,
         lists: bool = False,
+        pages: bool = False,
         json_alone: bool = False,
         follows: bool = False,
         names: Sequence[str] = (),
@@ -105,6 +107,7 @@ class FleetTask(Task[Any]):
         self.asks_to_apply = asks_to_apply
         self.unattended = unattended
         self.lists = lists
+        self.pages = pages
         self.json_alone = json_alone
         self.follows = follows or changes
         self.also = also or {}
@@ -135,6 +138,8 @@ class FleetTask(Task[Any]):
                 Argument(names=("confirm",), help="The text that the plan asks for."),
                 Argument(names=("accept",), kind=list, help="Take a risk by name: CODE[:SUBJECT]=REASON. Repeatable."),
             ]
+        if self.pages:
+            arguments.append(Argument(names=("html",), kind=bool, default=False, help="Print one self-contained page."))
         lines = "JSON lines, the report last," if self.follows else "one JSON document"
         arguments.append(Argument(names=("json",), kind=bool, default=False, help=f"Print {lines} instead of tables."))
         arguments.append(Argument(names=("wide",), kind=bool, default=False, help="Show every column."))
@@ -154,11 +159,11 @@ class FleetTask(Task[Any]):
     @property
     def outputs(self) -> tuple[Output, ...]:
         """What ``-o`` takes."""
-        return (Output.JSON, Output.WIDE, *((Output.NAME,) if self.lists else ()))
+        return (Output.JSON, Output.WIDE, *[Output.NAME] * self.lists, *[Output.HTML] * self.pages)
 
     def _output(self, typed: dict[str, Any]) -> Output:
         """Take out of the options what says how the report is printed."""
-        flags = [one for one in (Output.JSON, Output.WIDE) if typed.pop(one, False)]
+        flags = [one for one in (Output.JSON, Output.HTML, Output.WIDE) if typed.pop(one, False)]
         word = typed.pop("output", None)
         if self.json_alone:
             return Output.JSON
@@ -283,6 +288,8 @@ def run(
     wrong.
     """
     try:
+        if seconds is not None and output is Output.HTML:
+            raise UsageError("a page shows one moment", hint="leave --watch out")
         if seconds is not None:
             from pvefleet.app.repeat import watch
 
@@ -310,13 +317,16 @@ def _deliver(report: Any, fleet: Any, *, output: Output, lines: bool) -> IntEnum
     Whoever closes the pipe (head, grep -m1) has what they wanted: then the code says what became of the task, and of
     nothing else.
     """
-    from pvefleet.app.registry import view_of
-    from pvefleet.views.present import present
+    from pvefleet.app.registry import page_of, view_of
+    from pvefleet.views.present import present, present_page
 
     code: IntEnum = report.exit_code
     now = fleet.environment.timestamp()
     try:
-        present(report, view_of, output=output, one_line=lines, cluster=fleet.cluster, taken_at=now)
+        if output is Output.HTML:
+            present_page(report, page_of)
+        else:
+            present(report, view_of, output=output, one_line=lines, cluster=fleet.cluster, taken_at=now)
     except Undelivered as error:
         why = error.message
     except (Exception, KeyboardInterrupt) as error:

@@ -14,13 +14,14 @@ from pvefleet.core.words import count
 from pvefleet.facts.ceph import CephDaemons, CephFacts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import Seen
-from pvefleet.findings.ceph import NOOUT_STANDS
+from pvefleet.findings.ceph import CEPH_FULL, NOOUT_STANDS, OSD_DOWN, OSDS_AWAY
 
 T = TypeVar("T")
 
 NOOUT = "noout"
 _HARMLESS = frozenset({"active", "clean", "scrubbing", "deep", "snaptrim", "snaptrim_wait", "remapped", "premerge"})
 """What a placement group may be while all of its copies are there."""
+_FULL = frozenset({"OSD_FULL", "OSD_BACKFILLFULL", "OSD_NEARFULL", "POOL_FULL"})
 _MOST_NAMED = 5
 
 
@@ -141,6 +142,21 @@ def standing_findings(facts: ClusterFacts) -> Iterator[Finding]:
     by = _first(one.noout_by for one in _asked(facts)).value
     if by and noout_set(facts).met:
         yield NOOUT_STANDS.finding(monitor_nodes(facts)[0], f"noout is still set in Ceph, by {by}")
+
+
+def fault_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield the OSDs that are down, and that Ceph is full."""
+    status, dump = _whole(facts)
+    where = {osd: node.name for node in facts.seen if (here := daemons(facts, node.name)) for osd in here.osds}
+    down = [one.id for one in dump.value.osds if not one.is_up] if dump.value else []
+    for osd in (one for one in down if one in where):
+        yield OSD_DOWN.finding(str(osd), f"osd.{osd} on {where[osd]} is down")
+    unread = [node.name for node in facts.nodes if not node.read]
+    if unread and (away := [f"osd.{one}" for one in down if one not in where]):
+        subject = unread[0] if len(unread) == 1 else facts.cluster
+        yield OSDS_AWAY.finding(subject, f"down in Ceph while {', '.join(unread)} did not answer: {_some(away)}")
+    if full := sorted(_FULL.intersection(status.value.checks if status.value else ())):
+        yield CEPH_FULL.finding(facts.cluster or "cluster", f"Ceph is full, or nearly: {', '.join(full)}")
 
 
 def _asked(facts: ClusterFacts) -> Iterator[CephFacts]:

@@ -89,3 +89,8 @@ class ClusterReport:
     def besides(self) -> str:
         """What is wrong though no finding says so, in a clause."""
         return ""
+
+    @property
+    def advice(self) -> str:
+        """The command that comes next, where that is not the one of the worst finding."""
+        return ""

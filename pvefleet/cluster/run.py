@@ -182,6 +182,12 @@ _EXITS = {
 }
 
 
+SKIPPED = "skipped"
+"""The phase of a runbook's step that was not needed."""
+PASSED = frozenset({"done", "already", SKIPPED})
+"""The phases of a step that the run has left behind."""
+
+
 @dataclass(frozen=True, slots=True)
 class RunStep:
     """What became of one step.

@@ -160,6 +160,7 @@ class Policy:
         storage_full_percent: no snapshots are taken on a storage that is fuller than this.
         clock_skew_seconds: a node's clock may differ from ours by this much.
         rpo_seconds: a replica may be this old; None: not judged.
+        rto_seconds: a guest of a lost node may take so long to run again; None: not judged.
         evidence: how far it has to be proven that a node is down; None: by its BMC where it has one (E4), else by an
             operator's statement (E3).
     """
@@ -175,6 +176,7 @@ class Policy:
     evidence: Level | None = None
     snapshots: tuple[SnapshotPolicy, ...] = ()
     poll_seconds: float = POLL_SECONDS
+    rto_seconds: float | None = None
 
 
 @dataclass(frozen=True, slots=True)

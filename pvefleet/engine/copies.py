@@ -22,7 +22,7 @@ from pvefleet.core.node import Node
 from pvefleet.core.remote_files import script
 from pvefleet.engine import guard
 from pvefleet.engine.codec import BadJournal
-from pvefleet.engine.journal import OVER, Entry, Header, merge, read_entries, read_header, state
+from pvefleet.engine.journal import OVER, RUNBOOK, Entry, Header, merge, read_entries, read_header, state
 from pvefleet.engine.site import Site
 
 _SECONDS = 15.0
@@ -56,6 +56,11 @@ class KnownRun:
     def closed(self) -> bool:
         """Is it over?"""
         return state(self.entries) in CLOSED
+
+    @property
+    def of_runbook(self) -> bool:
+        """Does it follow a runbook? Then it has no lease: the changes that it makes are runs of their own."""
+        return self.header.procedure == RUNBOOK
 
 
 @dataclass(frozen=True, slots=True)

@@ -47,11 +47,11 @@ class Guard(IntEnum):
     """The journal could not be written: nothing was run."""
 
 
-_LANGUAGE = "export LC_ALL=C.UTF-8 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin\n"
+LANGUAGE = "export LC_ALL=C.UTF-8 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin\n"
 _HEAD = f"""\
 set -u
 umask 077
-{_LANGUAGE}\
+{LANGUAGE}\
 base={BASE} run=$1 epoch=$2
 dir=$base/runs/$run
 unwritable() {{ echo "$base cannot be written"; exit {Guard.DISK}; }}
@@ -318,7 +318,7 @@ def runs(closed: str = "") -> str:
     """
     return f"""\
 set -u
-{_LANGUAGE}\
+{LANGUAGE}\
 nonce=$1 only=${{2:-*}}
 {_CLUSTER}\
 [ ! -s {BASE}/lease ] || {{ printf '@%s lease\\n' "$nonce"; cat {BASE}/lease; }}

@@ -78,6 +78,9 @@ class Entry:
 TAKEN = "taken"
 """Phase of the entry that a process writes when it has taken a run up."""
 
+RUNBOOK = "runbook.run"
+"""What a header has in the place of a procedure, where the run follows a runbook."""
+
 OVER = rf'"step":"","phase":"({"|".join(sorted(CLOSED))})"'
 """An extended regular expression for the line by which a run is over."""
 

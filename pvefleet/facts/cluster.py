@@ -11,6 +11,7 @@ from pvefleet.core.node import Node, Outcome
 from pvefleet.core.remote_files import script
 from pvefleet.facts import (
     acme,
+    backups,
     black_box,
     ceph,
     certificates,
@@ -65,6 +66,7 @@ SOURCES: Mapping[Section, tuple[Source, ...]] = {
     Section.REPLICATION: replication.SOURCES,
     Section.ZFS: zfs.SOURCES,
     Section.VOLUMES: volumes.SOURCES,
+    Section.BACKUPS: backups.SOURCES,
     Section.ROOM: room.SOURCES,
     Section.STORAGES: room.STORAGE_SOURCES,
     Section.MACHINE_STATES: guests.STATE_SOURCES,
@@ -236,6 +238,7 @@ def _facts(
         replication=replication.replication(answers) if sections & _REPLICATION else None,
         zfs=zfs.zfs(answers) if Section.ZFS in sections else None,
         volumes=volumes.volumes(answers) if Section.VOLUMES in sections else None,
+        backups=backups.backups(answers) if Section.BACKUPS in sections else None,
         room=room.room(answers) if sections & _ROOM else None,
         machine_states=guests.machine_states(answers) if Section.MACHINE_STATES in sections else None,
         formations=departure.formations(answers) if Section.EVIDENCE in sections else None,

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from pvefleet.core.errors import NodeError
     from pvefleet.core.evidence import Proof
     from pvefleet.facts.acme import AcmeFacts
+    from pvefleet.facts.backups import Backups
     from pvefleet.facts.black_box import Agent, LastSeen
     from pvefleet.facts.ceph import CephFacts, CephStop
     from pvefleet.facts.certificates import CertificateFacts
@@ -134,6 +135,7 @@ class NodeFacts:
     zfs: ZfsFacts | None = None
     volumes: Seen[tuple[StorageVolumes, ...]] | None = None
     """What its storages hold, but for those on ZFS and those that never hold a snapshot."""
+    backups: Seen[Backups] | None = None
     room: RoomFacts | None = None
     machine_states: Seen[Mapping[int, str]] | None = None
     """What QEMU calls the state of each machine here, by number: ``running``, ``paused``, ``io-error`` …"""

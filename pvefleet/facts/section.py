@@ -56,6 +56,8 @@ class Section(StrEnum):
     """The datasets of the node's pools, and the snapshots of guests' volumes."""
     VOLUMES = "volumes"
     """What the node's other storages hold, and the snapshots there: much to read, for who looks for lost ones."""
+    BACKUPS = "backups"
+    """The guests' backups on every storage that the node has for them."""
     ROOM = "room"
     """What a node has left to run guests with: memory, processors, bridges, storages that work there."""
     STORAGES = "storages"

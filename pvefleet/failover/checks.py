@@ -13,7 +13,7 @@ from pvefleet.cluster.departure import died_at
 from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import conf_of_record, membership
 from pvefleet.cluster.timers import configured, timers
-from pvefleet.evidence.last_moment import last_moment
+from pvefleet.evidence.last_moment import LastMoment, last_moment
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.failover.decision import Decision, NotMoved, Risk
 from pvefleet.failover.placement import TargetNode, Terms, place_all
@@ -64,10 +64,13 @@ class Wish:
     died: float | None = None
 
 
-def decide(facts: ClusterFacts, wish: Wish, accepted: frozenset[str] = frozenset()) -> Decision:
+def decide(
+    facts: ClusterFacts, wish: Wish, accepted: frozenset[str] = frozenset(), *, supposed: bool = False
+) -> Decision:
     """Return where the guests of the node that is down go, and why others stay; *accepted* risks are ``CODE:SUBJECT``.
 
-    The facts are to hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS, ROOM and EVIDENCE.
+    The facts are to hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS, ROOM and EVIDENCE; the last one not where it is
+    only *supposed* that the node goes off right now.
     """
     inventory = guest_inventory(facts)
     chosen = (
@@ -100,11 +103,8 @@ def decide(facts: ClusterFacts, wish: Wish, accepted: frozenset[str] = frozenset
             staying.append(NotMoved(guest.vmid, guest.type, wanted.name, why, risks=(risk,) if risk else ()))
         else:
             movable.append(wanted)
-    missed = died_at(facts, wish.lost) or 0
-    # So many seconds the others may have needed to miss the node: busy ones take twice as long as others.
-    record = conf_of_record(facts)
-    notice = 2 * timers(configured(record.conf)).cut_shows if record else _UNKNOWN_NOTICE
-    end = last_moment(ha, wish.lost, missed=missed, now=clock_of(facts), died=wish.died, notice=notice)
+    now = int(clock_of(facts))
+    end = LastMoment(now, now, now) if supposed else _end(facts, ha, wish)
     all_start, none_starts = wish.start is Start.ALL, wish.start is Start.NONE
     terms = Terms(end, wish.most_lost, lambda one: all_start or (one.onboot and not none_starts), accepted)
     there = places(facts, wish)
@@ -114,6 +114,14 @@ def decide(facts: ClusterFacts, wish: Wish, accepted: frozenset[str] = frozenset
     placed = place_all(movable, there, terms)
     going = tuple(replace(one, ha=released[one.vmid]) if one.vmid in released else one for one in placed.going)
     return Decision(going, tuple(sorted((*staying, *placed.staying), key=lambda one: one.vmid)))
+
+
+def _end(facts: ClusterFacts, ha: HaView, wish: Wish) -> LastMoment:
+    missed = died_at(facts, wish.lost) or 0
+    # So many seconds the others may have needed to miss the node: busy ones take twice as long as others.
+    record = conf_of_record(facts)
+    notice = 2 * timers(configured(record.conf)).cut_shows if record else _UNKNOWN_NOTICE
+    return last_moment(ha, wish.lost, missed=missed, now=clock_of(facts), died=wish.died, notice=notice)
 
 
 def places(facts: ClusterFacts, wish: Wish) -> tuple[TargetNode, ...]:

@@ -17,6 +17,7 @@ from pvefleet.findings import (
     changes,
     config,
     drain,
+    drill,
     evidence,
     expected,
     failover,
@@ -40,6 +41,7 @@ from pvefleet.findings import (
     separation,
     site,
     snapshots,
+    storage,
     totem,
 )
 from pvefleet.findings.kind import Kind
@@ -77,7 +79,9 @@ _AREAS = (
     failover,
     drain,
     site,
+    storage,
     ceph,
+    drill,
     reboots,
     preflight,
     joining,

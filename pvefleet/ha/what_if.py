@@ -72,7 +72,7 @@ def what_if(facts: ClusterFacts, supposed: Supposition) -> WhatIfReport:
         rule, then = told(settings), with_rules(facts, now, {supposed.rule: settings})
         findings += conflict_findings(now, then, supposed.rule)
     estimated = estimate.estimate(facts, then, lost=lost, drained=drained)
-    quorate = _keeps_quorum(facts, lost)
+    quorate = keeps_quorum(facts, lost)
     guests = tuple(_fates(facts, then, estimated, lost, drained, quorate=quorate))
     nodes = tuple(_nodes(facts, then, guests, lost | drained))
     findings += _findings(facts, guests, nodes, ", ".join(sorted(lost)), quorate=quorate)
@@ -88,7 +88,7 @@ def what_if(facts: ClusterFacts, supposed: Supposition) -> WhatIfReport:
     )
 
 
-def _keeps_quorum(facts: ClusterFacts, lost: frozenset[str]) -> bool:
+def keeps_quorum(facts: ClusterFacts, lost: frozenset[str]) -> bool:
     """Would the others have quorum? Where nobody could say what there is, nothing speaks against it."""
     members = membership(facts)
     row = quorum_row(facts, members)

@@ -22,6 +22,7 @@ from pvefleet.status.check_links import among_guests, with_places
 from pvefleet.status.check_report import CheckReport, Waived, Waiver
 from pvefleet.status.checks import status_findings
 from pvefleet.status.health import health_findings, unanswered
+from pvefleet.status.storage_checks import storage_findings
 
 
 def check_report(
@@ -47,6 +48,8 @@ def check_report(
         *_of_guests(facts, members),
         *best_practices(facts, members),
         *ceph_health.standing_findings(facts),
+        *ceph_health.fault_findings(facts),
+        *storage_findings(facts),
         *with_places(facts, members, tuple(architecture_findings(facts, members))),
         *among_guests(facts, members),
         *health_findings(facts, members),

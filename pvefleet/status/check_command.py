@@ -5,12 +5,16 @@ from __future__ import annotations
 from pathlib import Path
 
 from pvefleet.core.errors import InventoryError, PvefleetError
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.places import hosts_toml, project_root, typed_path
 from pvefleet.status.check import check_report
 from pvefleet.status.check_report import CheckReport, NagiosReport, nagios_report, nagios_unknown
 from pvefleet.status.waivers_command import load_waivers
+
+_MACHINES = (Section.REACH, Section.HEALTH, Section.CERTIFICATES, Section.RUNS, Section.NEXT_BOOT, Section.CEPH)
+_GUESTS = (Section.GUESTS, Section.GUEST_CONFIGS, Section.HA, Section.REPLICATION, Section.BLACK_BOX)
 
 
 def check(fleet: Fleet, *, only: str, waivers: str, nagios: bool) -> CheckReport | NagiosReport:
@@ -21,23 +25,22 @@ def check(fleet: Fleet, *, only: str, waivers: str, nagios: bool) -> CheckReport
         waivers: the waivers file; empty takes ``waivers.toml`` beside hosts.toml, where there is one.
     """
     if not nagios:
-        return _check(fleet, only, waivers)
+        return checked(fleet, only=only, waivers=waivers)[1]
     try:
-        return nagios_report(_check(fleet, only, waivers))
+        return nagios_report(checked(fleet, only=only, waivers=waivers)[1])
     except PvefleetError as error:
         return nagios_unknown(error)
 
 
-def _check(fleet: Fleet, only: str, waivers: str) -> CheckReport:
+def checked(fleet: Fleet, *more: Section, only: str = "", waivers: str = "") -> tuple[ClusterFacts, CheckReport]:
+    """Return the facts, with *more* sections than the check needs, and its report."""
     path = typed_path(waivers) if waivers else _beside_hosts_toml(fleet) / "waivers.toml"
     known = load_waivers(path, required=bool(waivers))
     codes = [one.strip() for one in only.split(",")] if only else []
-    machines = (Section.REACH, Section.HEALTH, Section.CERTIFICATES, Section.RUNS, Section.NEXT_BOOT, Section.CEPH)
-    guests = (Section.GUESTS, Section.GUEST_CONFIGS, Section.HA, Section.REPLICATION, Section.BLACK_BOX)
     # An older recording says nothing of the nodes' room and interfaces: its check is whole but for that.
     room = () if fleet.replay else (Section.ROOM, Section.PREFLIGHT)
-    facts = fleet.facts(*machines, *guests, *room)
-    return check_report(facts, only=codes, waivers=known, rpo_seconds=fleet.policy.rpo_seconds)
+    facts = fleet.facts(*_MACHINES, *_GUESTS, *room, *more)
+    return facts, check_report(facts, only=codes, waivers=known, rpo_seconds=fleet.policy.rpo_seconds)
 
 
 def _beside_hosts_toml(fleet: Fleet) -> Path:

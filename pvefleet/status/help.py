@@ -21,6 +21,7 @@ class EmergencyCommand:
 
 _FOR_AN_EMERGENCY = (
     EmergencyCommand("fab cluster.status", "who has quorum, what is down, what to do"),
+    EmergencyCommand("fab runbook.list", "which runbook fits what is wrong now"),
     EmergencyCommand("fab cluster.check", "everything that can be wrong"),
     EmergencyCommand("fab cluster.logs --since 15m", "the journals of all nodes in one stream"),
     EmergencyCommand("fab node.evidence pve02", "is that node proven to be down?"),

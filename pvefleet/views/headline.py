@@ -65,7 +65,7 @@ def headline(report: Any) -> Headline | None:
 
 
 def _of_cluster(report: ClusterReport) -> Headline:
-    name, then = report.cluster or report.here or "no cluster", next_step(report.findings)
+    name, then = report.cluster or report.here or "no cluster", report.advice or next_step(report.findings)
     if report.nodes_read == 0:
         return Headline(Health.UNKNOWN, name, f"none of {count(report.nodes_total, 'node')} could be read", next=then)
     wrong = [one for one in report.findings if one.severity is not Severity.INFO]

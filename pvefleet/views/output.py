@@ -12,5 +12,7 @@ class Output(StrEnum):
     JSON = "json"
     WIDE = "wide"
     """Tables with all columns, however wide the terminal is."""
+    HTML = "html"
+    """One page that needs nothing else."""
     NAME = "name"
     """The names alone, one a line: for a loop in a shell."""

@@ -11,6 +11,7 @@ from rich.text import Text
 
 from pvefleet.cluster.run import (
     CLOSED,
+    PASSED,
     GuestMove,
     PlanReport,
     RunListReport,
@@ -36,6 +37,7 @@ _PHASES = {
     "result": ("running", "hint"),
     "done": ("done", "good"),
     "already": ("done already", "good"),
+    "skipped": ("skipped", "unseen"),
     "paused": ("paused", "warn"),
     "refused": ("refused", "warn"),
     "stuck": ("failed", "bad"),
@@ -232,7 +234,7 @@ def _print_steps(report: RunReport, console: Console) -> None:
     for number, step in enumerate(report.steps, 1):
         word, style = phase_words(step.phase)
         # Why it has failed stands below.
-        took = f", {step.why}" if step.phase == "done" and step.why else ""
+        took = f", {step.why}" if step.phase in PASSED and step.why else ""
         print_led(f"{number:>4}. {word:<{width}}  ", style, Text(f"{step.title or step.id}{took}"), console)
 
 

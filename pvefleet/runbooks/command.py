@@ -1,0 +1,112 @@
+"""``runbook.list``, ``show`` and ``print``: look at the cluster, and fill runbooks in for it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from pvefleet.cluster.report_fields import cluster_name, common
+from pvefleet.core.errors import UsageError
+from pvefleet.core.finding import Finding
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Section
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.runbooks import checks
+from pvefleet.runbooks.filling import fill, is_for, templates_for
+from pvefleet.runbooks.library_command import in_language, library, named
+from pvefleet.runbooks.parameters import Resolved, read_settings, resolve
+from pvefleet.runbooks.report import NodeAddresses, PaperReport, RunbookListReport, RunbookReport
+from pvefleet.runbooks.runbook import ParameterKind, Runbook
+from pvefleet.runbooks.templates import Templates
+from pvefleet.runbooks.values import cluster_values
+from pvefleet.status.check_command import checked
+from pvefleet.views.translation import _, translator
+from pvefleet.wizards.command import spoken
+
+
+def list_runbooks(fleet: Fleet, language: str) -> RunbookListReport:
+    """Return every runbook, those first that fit the findings of this minute."""
+    language = spoken(fleet, language)
+    files = [in_language(versions, language) for versions in library(fleet.environment).values()]
+    facts, check = checked(fleet)
+    values = cluster_values(facts, fleet.entries)
+    rows, unreadable = [], []
+    for file in files:
+        try:
+            runbook = file.read()
+            rows.append(checks.row(runbook, templates_for(runbook, values, _), check.findings, own=file.own))
+        except UsageError as error:
+            unreadable.append(error.message)
+    ranked = tuple(row for _rank, row in sorted(rows, key=lambda one: (one[0], not one[1].own)))
+    return RunbookListReport(**common(facts, check.findings), runbooks=ranked, unreadable=tuple(unreadable))
+
+
+@dataclass(frozen=True, slots=True)
+class Look:
+    """A runbook, what is *given* of its parameters, and the cluster as it is now."""
+
+    runbook: Runbook
+    given: Mapping[str, str]
+    facts: ClusterFacts
+    findings: Sequence[Finding]
+    templates: Templates
+
+    def resolved(self, *, rehearsing: bool = False) -> Resolved:
+        """Return its parameters."""
+        return resolve(self.runbook, self.templates, self.given, self.findings, rehearsing=rehearsing)
+
+    @property
+    def notes(self) -> tuple[str, ...]:
+        """What is not filled in as it would be with all nodes read."""
+        say, unread = translator(self.runbook.language), [one.name for one in self.facts.nodes if not one.read]
+        if not self.facts.seen:
+            return (say(_("No node was read: this is by hosts.toml alone, and names no guest.")),)
+        said = say(_("Not read: {nodes}. Which guests ran there is not known."))
+        return (said.format(nodes=", ".join(unread)),) if unread else ()
+
+    def report(self, resolved: Resolved) -> RunbookReport:
+        """Return it filled in."""
+        runbook = self.runbook
+        other = f"{runbook.name} is for other clusters, those with: {runbook.clusters.text}"
+        return RunbookReport(
+            cluster=cluster_name(self.facts),
+            taken_at=self.facts.taken_at,
+            runbook=fill(runbook, resolved),
+            findings=checks.fitting(runbook, self.templates, self.findings),
+            notes=self.notes,
+            refusal="" if is_for(runbook, self.templates) or not self.facts.seen else other,
+            next_command=checks.run_line(runbook, resolved, self.given),
+        )
+
+
+def looked_at(fleet: Fleet, name: str, settings: Sequence[str], language: str) -> Look:
+    """Read one runbook, and the cluster. Backups are only listed for one that names them: that may take long."""
+    runbook = in_language(named(fleet.environment, name), spoken(fleet, language)).read()
+    given = read_settings(settings)
+    facts, check = checked(fleet, Section.ZFS, *([Section.BACKUPS] if ".backup" in repr(runbook) else []))
+    templates = templates_for(runbook, cluster_values(facts, fleet.entries), translator(runbook.language))
+    return Look(runbook, given, facts, check.findings, templates)
+
+
+def show(fleet: Fleet, name: str, *, settings: Sequence[str], language: str) -> RunbookReport:
+    """Return one runbook for this cluster."""
+    look = looked_at(fleet, name, settings, language)
+    report = look.report(look.resolved())
+    return replace(report, next_command=report.next_command.replace(f" {look.runbook.name}", f" {name}", 1))
+
+
+def paper(fleet: Fleet, name: str, *, settings: Sequence[str], language: str) -> PaperReport:
+    """Return one runbook for the day on which this tool does not run. Nobody knows yet which node that is about."""
+    look = looked_at(fleet, name, settings, language)
+    runbook, resolved, nodes = look.runbook, look.resolved(), look.templates.values["nodes"]
+    first = runbook.parameters[0] if runbook.parameters else None
+    every = [resolved]
+    if first and first.kind is ParameterKind.NODE and not resolved.settings[0].value:
+        every = [resolve(runbook, look.templates, {**look.given, first.name: one.name}, look.findings) for one in nodes]
+    return PaperReport(
+        cluster=cluster_name(look.facts),
+        taken_at=look.facts.taken_at,
+        nodes=tuple(NodeAddresses(one.pve, one.login, tuple(one.links.values()), one.bmc) for one in nodes),
+        copies=tuple(fill(runbook, one) for one in every),
+        notes=look.notes,
+    )

@@ -1,0 +1,186 @@
+"""``runbook.drill``: what the loss of a node would cost each of its guests, by the rules that a failover goes by."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from pvefleet.cluster.guest_inventory import Guest
+from pvefleet.cluster.ha_view import ha_view
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.reach import unread_nodes
+from pvefleet.cluster.report_fields import common
+from pvefleet.cluster.timers import cluster_timers
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.words import duration, span
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Section
+from pvefleet.failover.checks import Wish, clock_of, decide, storages_of
+from pvefleet.failover.decision import NotMoved, Relocated
+from pvefleet.failover.takeover import speaking
+from pvefleet.findings import drill as kinds
+from pvefleet.findings.ha import REST_WITHOUT_QUORUM
+from pvefleet.guests.copies import copy_of
+from pvefleet.guests.guest_inventory import guest_inventory
+from pvefleet.guests.guest_needs import Needs, needs
+from pvefleet.guests.replica_tail import pool_of
+from pvefleet.ha.forecast import Fate
+from pvefleet.ha.what_if import Supposition, keeps_quorum, what_if
+from pvefleet.ha.what_if_report import GuestFate
+from pvefleet.runbooks.backups import newest_backups
+from pvefleet.runbooks.drill_report import DrillReport, GuestDrill, Way
+
+READS = (
+    *(Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION, Section.HA),
+    *(Section.ZFS, Section.ROOM, Section.BACKUPS),
+)
+
+_BY_HA, _WITH_MANAGER = 141, 187
+"""Seconds until HA has a dead node's guest running on a genuine cluster; and where its manager was on that node."""
+_PROOF_AND_MOVE, _START, _AT_ONCE = 15, 5, 4
+"""A failover proves the node down and moves its guests, and then starts four at a time on each node."""
+_RESTORED, _AROUND_A_RESTORE = 100e6, 60
+"""Bytes of an archive that are restored in a second, and seconds for what comes before and after."""
+
+
+@dataclass(frozen=True, slots=True)
+class Proof:
+    """That a guest has run on elsewhere: when, and after how many seconds; None where people's time is among them."""
+
+    at: str
+    seconds: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Objectives:
+    """Seconds that a guest may lose, and that it may take to run again; None for any."""
+
+    rpo: float | None = None
+    rto: float | None = None
+
+
+def drill(facts: ClusterFacts, lost: str, objectives: Objectives, proofs: Mapping[int, Proof]) -> DrillReport:
+    """Return it for the guests of the node *lost*; where that is empty, for all, each with its own node lost."""
+    findings = [*unread_nodes(facts, membership(facts)), *_backups_unread(facts)]
+    every = [one for one in guest_inventory(facts).guests if one.outside is None and not _is_template(one)]
+    rows: list[GuestDrill] = []
+    for node in [lost] if lost else sorted({one.node for one in every}):
+        if not keeps_quorum(facts, frozenset({node})):
+            findings.append(REST_WITHOUT_QUORUM.finding(node, f"without {node} the rest would have no quorum"))
+        theirs = _of_node(facts, node, [one for one in every if one.node == node])
+        rows += [_proven(one, proofs.get(one.vmid)) for one in theirs]
+    others = [node.name for node in facts.nodes]
+    findings += [one for row in rows for one in _missed(row, objectives, others)]
+    return DrillReport(
+        **common(facts, findings), lost=lost, rpo_seconds=objectives.rpo, rto_seconds=objectives.rto, guests=tuple(rows)
+    )
+
+
+def _is_template(guest: Guest) -> bool:
+    return guest.conf is not None and guest.conf.get("template") == "1"
+
+
+def _backups_unread(facts: ClusterFacts) -> Iterator[Finding]:
+    for node in (one for one in facts.seen if one.backups):
+        seen = node.backups.value if node.backups else None
+        if seen is None or seen.unread:
+            what = f"storage {', '.join(seen.unread)}" if seen else "its storages"
+            yield kinds.BACKUPS_UNREAD.finding(node.name, f"{node.name} could not list the backups on {what}")
+
+
+def _of_node(facts: ClusterFacts, node: str, guests: Sequence[Guest]) -> Iterator[GuestDrill]:
+    storages, now = storages_of(facts), int(clock_of(facts))
+    if not speaking(facts) or storages is None:
+        why = "no node with quorum was read" if storages is not None else "the storages were not read"
+        yield from (GuestDrill(one.vmid, one.name or "", node, Way.UNKNOWN, obstacles=(why,)) for one in guests)
+        return
+    decision = decide(facts, Wish(node), supposed=True)
+    going, staying = _timed(facts, decision.going), {one.vmid: one for one in decision.staying}
+    fates, backups = _fates(facts, node), newest_backups(facts, without=node)
+    for guest in guests:
+        row = GuestDrill(guest.vmid, guest.name or "", node, Way.NONE)
+        if guest.vmid in going:
+            moved, seconds = going[guest.vmid]
+            row = replace(row, way=Way.FAILOVER, target=moved.target, moment=moved.moment, recovery_seconds=seconds)
+        elif guest.conf is None:
+            row = replace(row, way=Way.UNKNOWN, obstacles=(staying[guest.vmid].why,))
+        else:
+            wants = needs(guest.vmid, guest.type, guest.conf, storages)
+            row = _held(facts, row, wants, staying[guest.vmid], fates.get(guest.vmid))
+        if row.way is Way.NONE and guest.vmid in backups:
+            there, backup = backups[guest.vmid]
+            seconds = _AROUND_A_RESTORE + round(backup.size / _RESTORED)
+            row = GuestDrill(guest.vmid, row.name, node, Way.BACKUP, there, backup.taken, backup=backup.volid)
+            row = replace(row, recovery_seconds=seconds)
+        there_is = row.way not in (Way.NONE, Way.UNKNOWN)
+        yield replace(row, age_seconds=now - (row.moment or now)) if there_is else row
+
+
+def _timed(facts: ClusterFacts, going: Sequence[Relocated]) -> dict[int, tuple[Relocated, int]]:
+    """Return each guest that a failover takes, in the order of their starts, with the seconds until its turn."""
+    timers = cluster_timers(facts)
+    seconds = round(timers.node_loss if timers else 0) + _PROOF_AND_MOVE
+    found: dict[int, tuple[Relocated, int]] = {}
+    for guest in going:
+        before = sum(one.target == guest.target for one, _ in found.values())
+        found[guest.vmid] = guest, seconds + _START * (before // _AT_ONCE + 1)
+        seconds += guest.pause
+    return found
+
+
+def _fates(facts: ClusterFacts, node: str) -> Mapping[int, GuestFate]:
+    """Return what HA would make of its guests on that node."""
+    try:
+        report = what_if(facts, Supposition(lost=(node,)))
+    except Refused:
+        return {}
+    return {one.vmid: one for one in report.guests if one.under_ha and one.source == node}
+
+
+def _held(facts: ClusterFacts, row: GuestDrill, wants: Needs, stays: NotMoved, fate: GuestFate | None) -> GuestDrill:
+    """Return it for a guest that a failover leaves where it is: HA's, or one that something keeps."""
+    if fate is not None and fate.fate is Fate.RECOVERED and fate.target:
+        pool = pool_of(facts, fate.target)
+        copy = copy_of(wants.disks, pool) if pool else None
+        if not wants.bound and (not wants.disks or (copy and not copy.lacks)):
+            manager = ha_view(facts, membership(facts)).manager
+            seconds = _WITH_MANAGER if manager and manager.master_node == row.node else _BY_HA
+            moment = copy.moment if copy else None
+            return replace(row, way=Way.HA, target=fate.target, moment=moment, recovery_seconds=seconds)
+    why = [f"HA: {fate.why}" if fate.why else "HA would start it where its disks are not"] if fate else [stays.why]
+    why += [f"{one.node}: {one.why}" for one in stays.rejected]
+    pools = [(one.name, pool_of(facts, one.name)) for one in facts.seen if one.name != row.node]
+    copies = [(copy_of(wants.disks, pool), name) for name, pool in pools if pool is not None and wants.disks]
+    whole = sorted((copy.moment or 0, name) for copy, name in copies if not copy.lacks)
+    if wants.bound or (wants.disks and not whole):
+        # A node that was not read may have a copy.
+        unseen = not wants.bound and any(not one.read and one.name != row.node for one in facts.nodes)
+        lacks = wants.bound[:1] or ("no other node that was read has a copy",)
+        return replace(row, way=Way.UNKNOWN if unseen else Way.NONE, obstacles=lacks)
+    moment, target = whole[-1] if whole else (None, "")
+    return replace(row, way=Way.HA if fate else Way.FAILOVER, target=target, moment=moment, obstacles=tuple(why))
+
+
+def _proven(row: GuestDrill, proof: Proof | None) -> GuestDrill:
+    if proof is None or row.way is not Way.FAILOVER:
+        return row
+    if proof.seconds is None or row.recovery_seconds is None:
+        return replace(row, proven_at=proof.at)
+    return replace(row, proven_at=proof.at, recovery_seconds=proof.seconds, measured=True)
+
+
+def _missed(row: GuestDrill, objectives: Objectives, nodes: Sequence[str]) -> Iterator[Finding]:
+    subject, other = str(row.vmid), row.target or next((one for one in nodes if one != row.node), row.node)
+    if row.way is Way.NONE:
+        yield kinds.NO_WAY_BACK.finding(subject, f"{subject} would be lost with {row.node}", row.obstacles, node=other)
+    elif row.obstacles:
+        message = f"{subject} would not just run on without {row.node}: {row.obstacles[0]}"
+        yield kinds.HINDERED.finding(subject, message, row.obstacles[1:], node=row.node)
+    age, seconds = row.age_seconds, row.recovery_seconds
+    if objectives.rpo is not None and age is not None and age > objectives.rpo:
+        kind = kinds.FAR_TOO_OLD if age > 2 * objectives.rpo else kinds.TOO_OLD
+        yield kind.finding(subject, f"{subject} would lose {span(age)}, and {span(objectives.rpo)} are allowed")
+    if objectives.rto is not None and seconds is not None and seconds > objectives.rto:
+        message = f"{subject} would take {duration(seconds)}, and {duration(objectives.rto)} are allowed"
+        yield kinds.TOO_SLOW.finding(subject, message, node=other)

@@ -1,0 +1,143 @@
+"""Fills a runbook in: which of its steps this cluster needs, each with its names, numbers and commands."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from itertools import groupby
+from typing import Any
+
+from jinja2 import Undefined
+
+from pvefleet.runbooks.conditions import NAMES, Conditions, Observed
+from pvefleet.runbooks.filled import Condition, Filled, FilledStep, NativeCommand
+from pvefleet.runbooks.parameters import Resolved
+from pvefleet.runbooks.runbook import Piece, Runbook, RunbookError, WrittenStep
+from pvefleet.runbooks.templates import Templates
+
+PROGRAMS = ("fab", "pvefleet")
+PREVIOUS = "previous"
+"""As a condition: the step before was done."""
+NATIVE = re.compile(r"([^\s#]+)# +(.+)")
+_TESTED = re.compile(r"(.+?) ?: `([^`]+)`")
+_EACH = re.compile(r"([a-z_]+) in (.+)")
+
+
+def templates_for(runbook: Runbook, values: Mapping[str, Any], say: Callable[[str], str]) -> Templates:
+    """Return what fills in the pieces of a runbook, with a cluster's values and the conditions."""
+    conditions = Conditions(say)
+    return Templates(runbook.file, {**values, **{name: getattr(conditions, name) for name in NAMES}})
+
+
+def is_for(runbook: Runbook, templates: Templates) -> bool:
+    """Is it a runbook for such a cluster?"""
+    with templates.at(runbook.clusters):
+        return not runbook.clusters or bool(templates.value(runbook.clusters))
+
+
+def fill(runbook: Runbook, resolved: Resolved, *, every: bool = False) -> Filled:
+    """Return the runbook for the cluster and the parameters; with *every* also the steps that it does not need."""
+    templates, steps = resolved.templates, list[FilledStep]()
+    kept = False
+    for written, there in _repeated(runbook, templates):
+        step = _step(written, there, str(len(steps) + 1), steps[-1].id if kept else "", every=every)
+        steps += [step] if step else []
+        kept = step is not None
+    return Filled(
+        name=runbook.name,
+        language=runbook.language,
+        title=templates.text(runbook.title),
+        when=runbook.when,
+        touches=runbook.touches,
+        takes=runbook.takes,
+        intro=_prose(runbook.intro, templates),
+        settings=resolved.settings,
+        steps=tuple(steps),
+        then=templates.text(runbook.then, "ours").strip(),
+    )
+
+
+def _repeated(runbook: Runbook, templates: Templates) -> Iterator[tuple[WrittenStep, Templates]]:
+    """Yield the steps. Those that follow one another with the same ``each`` are repeated together."""
+    for _, group in groupby(runbook.steps, key=lambda step: step.each.text):
+        steps = list(group)
+        each = steps[0].each
+        if not each:
+            yield from ((step, templates) for step in steps)
+            continue
+        if (said := _EACH.fullmatch(each.text)) is None:
+            raise RunbookError(runbook.file, each.line, "each takes a name and what it goes through: one in nodes")
+        with templates.at(each):
+            things = list(templates.value(Piece(said[2], each.line)))
+        yield from ((step, templates.plus({said[1]: thing})) for thing in things for step in steps)
+
+
+def _step(written: WrittenStep, templates: Templates, id: str, previous: str, *, every: bool) -> FilledStep | None:
+    """Return a step, or None where it is known beforehand that it would be skipped."""
+    when: list[Condition] = []
+    follows = any(piece.text == PREVIOUS for piece in written.when)
+    for piece in (one for one in written.when if one.text != PREVIOUS):
+        found = _observed(piece, templates)
+        when += found.conditions if isinstance(found, Observed) else ()
+        with templates.at(piece):
+            if not found and not every:
+                return None
+    if follows and not previous and not every:
+        return None
+    step = FilledStep(
+        id=id,
+        title=templates.text(written.title),
+        prose=_prose(written.prose, templates),
+        follows=previous if follows else "",
+        when=tuple(when),
+        before=tuple(_conditions(written.before, templates)),
+        ask=templates.text(written.ask),
+        human=templates.text(written.human),
+        ours=tuple(_ours(written.ours, line, templates) for line in templates.lines(written.ours, "ours")),
+        native=tuple(_native(written.native, line, templates) for line in templates.lines(written.native, "native")),
+        after=tuple(_conditions(written.after, templates)),
+        within=written.within,
+        lab=tuple(templates.lines(written.lab, "native")),
+    )
+    # Where commands of ours stand for the native ones and none is needed, the tool must not run those in their place.
+    return replace(step, native=()) if written.ours and not step.ours else step
+
+
+def _prose(pieces: tuple[Piece, ...], templates: Templates) -> tuple[str, ...]:
+    return tuple(text for piece in pieces if (text := templates.text(piece).rstrip()).strip("-> "))
+
+
+def _observed(piece: Piece, templates: Templates) -> Any:
+    """Return the conditions that an item names, or else the value of its expression."""
+    if (tested := _TESTED.fullmatch(piece.text)) is None:
+        return templates.value(piece)
+    test = _native(piece, templates.text(Piece(tested[2], piece.line), "native").strip(), templates)
+    return Observed((Condition(templates.text(Piece(tested[1], piece.line)), test),))
+
+
+def _conditions(pieces: tuple[Piece, ...], templates: Templates) -> Iterator[Condition]:
+    for piece in pieces:
+        found = _observed(piece, templates)
+        if isinstance(found, Observed):
+            yield from found.conditions
+        elif type(found) is not Undefined:  # what `quorum(node) if ceph` leaves without Ceph
+            with templates.at(piece):
+                raise ValueError(f"{found!s:.40} is no condition: name one of {', '.join(NAMES)}, or write a test")
+
+
+def _ours(piece: Piece, line: str, templates: Templates) -> tuple[str, ...]:
+    with templates.at(piece):
+        program, *words = shlex.split(line, comments=True)
+        if program not in PROGRAMS or not words:
+            raise ValueError(f"a block of sh has commands of this tool, native ones stand in console: {line}")
+    return tuple(words)
+
+
+def _native(piece: Piece, line: str, templates: Templates) -> NativeCommand:
+    said = NATIVE.fullmatch(line)
+    if said is None:
+        raise RunbookError(templates.file, piece.line, f"a native command stands behind its node, pve01# …: {line}")
+    keys: dict[str, str] = {node.pve: node.name for node in templates.values["nodes"]}
+    return NativeCommand(keys.get(said[1], said[1]), said[1], said[2])

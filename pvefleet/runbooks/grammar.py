@@ -1,0 +1,191 @@
+"""From Markdown to a runbook. What looks as if it was meant to be run or checked, and would not be, is refused."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from difflib import get_close_matches
+from typing import Any
+
+from markdown_it import MarkdownIt
+from markdown_it.tree import SyntaxTreeNode
+
+from pvefleet.core.inventory import MOST_SECONDS
+from pvefleet.runbooks.runbook import Parameter, ParameterKind, Piece, Runbook, RunbookError, WrittenStep
+
+_FRONT = re.compile(r"\s*\+\+\+[ \t]*\n(.*?)^\+\+\+[ \t]*$", re.DOTALL | re.MULTILINE)
+_ITEM = re.compile(r"([A-Za-z]+) ?:(?: (.*))?")
+_NAME = re.compile(r"[a-z][a-z0-9_]*")
+_LAB = re.compile(r"<!-- lab\n(.*?)-->\s*", re.DOTALL)
+_SEVERAL = {"if": "when", "before": "before", "after": "after"}
+_ITEMS = (*_SEVERAL, "each", "ask", "human", "within")
+_FENCES = {"sh": "ours", "console": "native"}
+_TEXTS, _CODES = ("when", "touches", "takes", "for", "next"), ("fits", "unless")
+
+
+def read(text: str, *, name: str, language: str, file: str) -> Runbook:
+    """Return the runbook that *text* is; raise RunbookError where it is none."""
+    front = _FRONT.match(text)
+    if front is None:
+        raise RunbookError(file, 1, "it begins with its front matter, between two lines of +++")
+    table = _FrontMatter(file, text[: front.end()], _toml(file, text, front))
+    # Blank lines in the place of the front matter: lines keep their numbers.
+    body = "\n" * text.count("\n", 0, front.end()) + text[front.end() :]
+    blocks = SyntaxTreeNode(MarkdownIt("commonmark").parse(body)).children
+    headings = [at for at, block in enumerate(blocks) if block.tag in ("h1", "h2")]
+    if [blocks[at].tag for at in headings] != ["h1", *["h2"] * (len(headings) - 1)] or headings[0] or not headings[1:]:
+        line = next((_line(blocks[at]) for at in headings[1:] if blocks[at].tag == "h1"), 1)
+        raise RunbookError(file, line, "it has one title (# …) first, and then its steps (## …)")
+    head, *steps = (_step(file, blocks[at:end]) for at, end in zip(headings, [*headings[1:], None], strict=True))
+    if head != WrittenStep(head.title, head.prose, lab=head.lab):
+        raise RunbookError(file, head.title.line, "commands and conditions stand in steps (## …), not before them")
+    table.only(*_TEXTS, *_CODES, "parameters")
+    return Runbook(
+        name=name,
+        language=language,
+        file=file,
+        title=head.title,
+        when=table.text("when", needed=True).text,
+        touches=table.text("touches", needed=True).text,
+        takes=table.text("takes", needed=True).text,
+        intro=head.prose,
+        steps=tuple(steps),
+        parameters=tuple(_parameters(table)),
+        fits=table.texts("fits"),
+        unless=table.texts("unless"),
+        clusters=table.text("for"),
+        then=table.text("next"),
+        lab=head.lab,
+    )
+
+
+def _toml(file: str, text: str, front: re.Match[str]) -> dict[str, Any]:
+    try:
+        return tomllib.loads("\n" * text.count("\n", 0, front.start(1)) + front[1])
+    except (ValueError, RecursionError) as error:
+        line = re.search(r" \(at line (\d+)", str(error))
+        why = str(error).partition(" (at ")[0]
+        raise RunbookError(file, int(line[1]) if line else 1, f"the front matter is not TOML: {why}") from error
+
+
+@dataclass(frozen=True, slots=True)
+class _FrontMatter:
+    """A table of it, and the *source* in which the lines of its keys are looked for."""
+
+    file: str
+    source: str
+    table: Mapping[str, Any]
+
+    def line(self, key: str) -> int:
+        found = re.search(rf"(^|[.{{,] *){re.escape(key)} *[=\]]", self.source, re.MULTILINE)
+        return self.source.count("\n", 0, found.end()) + 1 if found else 1
+
+    def error(self, key: str, what: str) -> RunbookError:
+        return RunbookError(self.file, self.line(key), f"{key}: {what}")
+
+    def only(self, *known: str) -> None:
+        for key in sorted(self.table.keys() - set(known)):
+            raise self.error(key, f"there is no such key{_near(key, known)}")
+
+    def text(self, key: str, *, needed: bool = False) -> Piece:
+        value = self.table.get(key, "")
+        if type(value) not in (str, int) or (needed and value == ""):
+            raise self.error(key, "it takes a text in quotes" if key in self.table else "it is missing")
+        return Piece(str(value), self.line(key))
+
+    def texts(self, key: str) -> tuple[str, ...]:
+        value = self.table.get(key, [])
+        if not isinstance(value, list) or not all(isinstance(one, str) and one for one in value):
+            raise self.error(key, "it takes a list of texts in quotes")
+        return tuple(value)
+
+    def below(self, key: str) -> _FrontMatter:
+        if not isinstance(value := self.table.get(key, {}), dict):
+            raise self.error(key, "it takes a table")
+        return replace(self, table=value)
+
+
+def _near(word: str, known: tuple[str, ...]) -> str:
+    near = get_close_matches(word.lower(), known, 1)
+    return f": did you mean {near[0]}?" if near else f": there are {', '.join(known)}"
+
+
+def _parameters(front: _FrontMatter) -> Iterator[Parameter]:
+    every = front.below("parameters")
+    for name in every.table:
+        one = every.below(name)
+        one.only("is", "about", "from", "default", "rehearse")
+        kind = one.text("is").text or ParameterKind.TEXT
+        if not _NAME.fullmatch(name):
+            raise every.error(name, "a parameter's name has small letters, digits and _")
+        if kind not in set(ParameterKind):
+            raise every.error(name, f"a parameter is no {kind}{_near(kind, tuple(ParameterKind))}")
+        about = one.text("about", needed=True).text
+        yield Parameter(name, ParameterKind(kind), about, one.texts("from"), one.text("default"), one.text("rehearse"))
+
+
+def _line(block: SyntaxTreeNode) -> int:
+    return block.map[0] + 1 if block.map else 1
+
+
+def _inline(block: SyntaxTreeNode) -> str:
+    return " ".join(line.strip() for line in block.children[0].content.splitlines())
+
+
+def _step(file: str, blocks: list[SyntaxTreeNode]) -> WrittenStep:
+    parts: dict[str, Any] = {"prose": ()}
+    for key, piece in (part for block in blocks[1:] for part in _parts(file, block)):
+        if key in ("prose", *_SEVERAL.values()):
+            parts[key] = (*parts.get(key, ()), piece)
+        elif key in parts:
+            raise RunbookError(file, piece.line, "a step has only one of these: join them, or begin another step")
+        elif key != "within":
+            parts[key] = piece
+        elif piece.text.isascii() and piece.text.isdecimal() and 0 < float(piece.text) <= MOST_SECONDS:
+            parts[key] = float(piece.text)
+        else:
+            raise RunbookError(file, piece.line, f"within takes seconds, from 1 to {MOST_SECONDS}")
+    step = WrittenStep(Piece(_inline(blocks[0]), _line(blocks[0])), **parts)
+    if step.human and step.ours:
+        raise RunbookError(file, step.ours.line, "a step is done by a person or by a command of ours, not by both")
+    return step
+
+
+def _parts(file: str, block: SyntaxTreeNode, lead: str = "") -> Iterator[tuple[str, Piece]]:
+    """Yield what a block is to its step; prose as lines that begin with *lead*."""
+    line = _line(block)
+    if block.type in ("paragraph", "heading"):
+        yield "prose", Piece(f"**{_inline(block)}**" if block.type == "heading" else lead + _inline(block), line)
+    elif block.type == "fence" and block.info.strip() in _FENCES:
+        yield _FENCES[block.info.strip()], Piece(block.content, line + 1)
+    elif block.type in ("fence", "code_block"):
+        if block.type != "fence" or block.info.strip() != "text":
+            raise RunbookError(file, line, "a block is ```sh (ours), ```console (native) or ```text (only shown)")
+        yield from (("prose", Piece(f"    {one}", line)) for one in block.content.splitlines())
+    elif block.type == "html_block":
+        if lab := _LAB.fullmatch(block.content):
+            yield "lab", Piece(lab[1], line + 1)
+        elif not block.content.lstrip().startswith("<!--"):
+            yield "prose", Piece(" ".join(block.content.split()), line)
+    elif block.type == "list_item" and (item := _item(file, block)):
+        yield item
+        yield from (part for child in block.children[1:] for part in _parts(file, child))
+    else:
+        leads = {"blockquote": "> ", "bullet_list": "- ", "ordered_list": "- "}
+        yield from (part for child in block.children for part in _parts(file, child, leads.get(block.type, lead)))
+
+
+def _item(file: str, item: SyntaxTreeNode) -> tuple[str, Piece] | None:
+    """Return what an item of a list says of its step; None where it is prose."""
+    said = (
+        _ITEM.fullmatch(_inline(item.children[0])) if item.children and item.children[0].type == "paragraph" else None
+    )
+    if said is None or not (said[1].islower() or said[1].lower() in _ITEMS):
+        return None
+    if said[1] not in _ITEMS:
+        raise RunbookError(file, _line(item), f"a step has no {said[1]}{_near(said[1], _ITEMS)}")
+    if not said[2]:
+        raise RunbookError(file, _line(item), f"nothing stands behind {said[1]}")
+    return _SEVERAL.get(said[1], said[1]), Piece(said[2], _line(item))

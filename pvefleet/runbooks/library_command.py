@@ -1,0 +1,87 @@
+"""Where runbooks are: those that are shipped, and the operator's own in runbooks/ beside hosts.toml."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from difflib import get_close_matches
+from importlib.resources import files
+from importlib.resources.abc import Traversable
+from pathlib import Path
+
+from pvefleet.core.errors import UsageError
+from pvefleet.fleet.environment import Environment
+from pvefleet.fleet.places import hosts_toml_in_use, project_root, typed_path
+from pvefleet.fleet.toml_file import toml_text
+from pvefleet.runbooks import grammar
+from pvefleet.runbooks.runbook import Runbook
+
+ENGLISH = "en"
+_TRANSLATED = {".fr.md": "fr"}
+
+
+@dataclass(frozen=True, slots=True)
+class RunbookFile:
+    """``NAME.md``, or ``NAME.fr.md``."""
+
+    name: str
+    language: str
+    place: Traversable
+    own: bool
+
+    def read(self) -> Runbook:
+        """Return what it says; raise UsageError where it cannot be read, or is no runbook."""
+        place = self.place
+        text = toml_text(place) if isinstance(place, Path) else place.read_text(encoding="utf-8")
+        return grammar.read(text, name=self.name, language=self.language, file=str(place))
+
+
+def library(environment: Environment) -> dict[str, dict[str, RunbookFile]]:
+    """Return every file, by name and language. One's own takes the place of a shipped one, in all languages."""
+    packed = files("pvefleet") / "_beside" / "runbooks"
+    shipped = packed if packed.is_dir() else project_root() / "runbooks"
+    hosts = hosts_toml_in_use(environment)
+    found = _by_name(_files(shipped, own=False))
+    if hosts is not None and str((hosts.parent / "runbooks").resolve()) != str(Path(str(shipped)).resolve()):
+        found |= _by_name(_files(hosts.parent / "runbooks", own=True))
+    return dict(sorted(found.items()))
+
+
+def named(environment: Environment, name: str) -> dict[str, RunbookFile]:
+    """Return the files of one runbook by their language: *name* is its name, or the path of one of them."""
+    if name.endswith(".md"):
+        path = typed_path(name).absolute()
+        one = _file(path, own=True)
+        return _by_name(_files(path.parent, own=True)).get(one.name, {}) | {one.language: one}
+    every = library(environment)
+    if name not in every:
+        near = [one for one in every if name in one][:1] or get_close_matches(name, every, 1)
+        raise UsageError(f"there is no runbook {name}", hint=f"did you mean {near[0]}?" if near else "fab runbook.list")
+    return every[name]
+
+
+def in_language(versions: dict[str, RunbookFile], language: str) -> RunbookFile:
+    """Return the file in that language; where there is none, the one that there is."""
+    return versions.get(language) or next(iter(versions.values()))
+
+
+def _file(place: Traversable, *, own: bool) -> RunbookFile:
+    end = next((one for one in _TRANSLATED if place.name.endswith(one)), ".md")
+    return RunbookFile(place.name.removesuffix(end), _TRANSLATED.get(end, ENGLISH), place, own)
+
+
+def _files(folder: Traversable, *, own: bool) -> Iterator[RunbookFile]:
+    try:
+        there = sorted(folder.iterdir(), key=lambda one: one.name) if folder.is_dir() else []
+    except OSError as error:
+        raise UsageError(f"{folder}: cannot be read: {error.strerror}") from error
+    for place in there:
+        if place.name.endswith(".md") and not place.name.upper().startswith((".", "README")):
+            yield _file(place, own=own)
+
+
+def _by_name(every: Iterator[RunbookFile]) -> dict[str, dict[str, RunbookFile]]:
+    found: dict[str, dict[str, RunbookFile]] = {}
+    for one in every:
+        found.setdefault(one.name, {})[one.language] = one
+    return found

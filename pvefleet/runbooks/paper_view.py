@@ -1,0 +1,100 @@
+"""A runbook for paper: Markdown, or one page of HTML made of that. It asks for nothing but a root shell."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from html import escape
+from itertools import groupby
+from typing import Any
+
+from rich.console import Console
+
+from pvefleet.core.words import duration
+from pvefleet.runbooks.filled import Condition, Filled, FilledStep
+from pvefleet.runbooks.plain_text import markdown, plain
+from pvefleet.runbooks.report import PaperReport
+from pvefleet.runbooks.templates import as_text
+from pvefleet.runbooks.view import Say, command_line
+from pvefleet.views.translation import _, translator
+
+_HOW = _(
+    "What stands behind `NODE#` is typed as root on that node. A test prints yes or no. Skip a step if an *Only if* "
+    "says no. Stop if a *Before* says no. Repeat an *After* until it says yes; stop if it does not in time."
+)
+
+
+def print_paper(report: PaperReport, console: Console) -> None:
+    """Print the Markdown as it is, however wide the terminal is."""
+    console.out(paper(report), highlight=False)
+
+
+def paper_page(report: PaperReport) -> str:
+    """Return it as a page. Each command has a hanging indent: one that takes several lines is still seen to be one."""
+    from pvefleet.views.page import page
+
+    tokens = markdown().parse(paper(report))
+    for token in (one for one in tokens if one.type == "fence"):
+        lines = "".join(f"<span>{escape(line)}</span>" for line in token.content.splitlines())
+        token.type, token.content = "html_block", f"<pre>{lines}</pre>\n"
+    renderer: Any = markdown().renderer
+    first = report.copies[0]
+    html = renderer.render(tokens, markdown().options, {})
+    return page("paper.html", language=first.language, title=f"{report.cluster}: {plain(first.title)}", html=html)
+
+
+def paper(report: PaperReport) -> str:
+    """Return the Markdown. Each copy is whole by itself."""
+    return "\n\n".join(block for copy in report.copies for block in _copy(report, copy, translator(copy.language)))
+
+
+def _copy(report: PaperReport, copy: Filled, say: Say) -> Iterator[str]:
+    yield f"# {copy.title}"
+    yield from _prose(copy.intro)
+    heads = ((_("When:"), copy.when), (_("At stake:"), copy.touches), (_("Takes:"), copy.takes))
+    said = [f"- **{say(label)}** {as_text(text)}" for label, text in heads]
+    said += [f"- **{as_text(one.value or one.name.upper())}**: {as_text(one.about)}" for one in copy.settings]
+    yield "\n".join(said)
+    rows: list[tuple[str, ...]] = [(say(_("Node")), "SSH", "corosync", "BMC"), ("---",) * 4]
+    rows += [tuple(map(as_text, (one.name, one.login, ", ".join(one.links), one.bmc))) for one in report.nodes]
+    yield "\n".join(f"| {' | '.join(row)} |" for row in rows)
+    age = say(_("Cluster {cluster} as it was at {time}: print this anew when guests, copies or addresses change."))
+    yield " ".join((as_text(age.format(cluster=report.cluster, time=report.taken_at)), *map(as_text, report.notes)))
+    yield say(_HOW)
+    for step in copy.steps:
+        yield from _step(step, say)
+
+
+def _prose(prose: Iterable[str]) -> Iterator[str]:
+    for kind, texts in groupby(prose, key=lambda text: text[:2]):
+        yield ("\n" if kind in ("- ", "  ") else "\n\n").join(texts)
+
+
+def _fenced(language: str, lines: Iterable[object]) -> str:
+    return "\n".join((f"```{language}", *map(str, lines), "```"))
+
+
+def _tests(label: str, conditions: tuple[Condition, ...]) -> Iterator[str]:
+    if conditions:
+        yield f"**{label}** {'; '.join(one.words for one in conditions)}"
+        yield _fenced("console", (f"{one.test} && echo yes || echo no" for one in conditions))
+
+
+def _step(step: FilledStep, say: Say) -> Iterator[str]:
+    yield f"## {step.id}. {step.title}"
+    if step.follows:
+        yield f"**{say(_('Only if:'))}** {say(_('step {number} was done')).format(number=step.follows)}"
+    yield from _tests(say(_("Only if:")), step.when)
+    yield from _prose(step.prose)
+    yield from _tests(say(_("Before:")), step.before)
+    if step.ask:
+        yield f"**{say(_('Decide:'))}** {step.ask} {say(_('If not, skip this step.'))}"
+    if step.human:
+        yield f"**{say(_('By hand:'))}** {step.human}"
+    if step.native:
+        yield f"**{say(_('Type:'))}**"
+        yield _fenced("console", step.native)
+    if step.ours:
+        yield say(_("Where pvefleet runs, it does this step:"))
+        yield _fenced("sh", map(command_line, step.ours))
+    yield from _tests(say(_("After, within {time}:")).format(time=duration(step.within)), step.after)
+    yield say(_("☐ done by ………………… at ………"))

@@ -1,0 +1,123 @@
+"""``runbook.run``, and what ``run.*`` do with such a run: begin it, go on with it anywhere, close it."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+from pvefleet.app.change import ChangeOptions, new_run, site_of
+from pvefleet.app.consent import consent
+from pvefleet.app.own_commands import OwnCommands
+from pvefleet.app.registry import view_of
+from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.core.errors import ExitCode, Interrupted, PvefleetError, Refused, UsageError
+from pvefleet.engine import copies
+from pvefleet.engine.codec import encode
+from pvefleet.engine.copies import Known, KnownRun
+from pvefleet.engine.journal import FORMAT, RUNBOOK, TAKEN, Header, last_epoch
+from pvefleet.engine.logbook import Logbook
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.runbooks.command import looked_at
+from pvefleet.runbooks.following import Follower
+from pvefleet.runbooks.lint import command_mistakes
+from pvefleet.runbooks.parameters import require_all
+from pvefleet.runbooks.report import RunbookReport
+from pvefleet.runbooks.run_report import filled_of, run_report, summary
+from pvefleet.runbooks.surroundings_command import AtWork, first_unmet
+from pvefleet.views.present import present_plan
+
+shown = run_report
+
+
+def run(
+    fleet: Fleet, commands: OwnCommands, name: str, *, settings: Sequence[str], language: str, options: ChangeOptions
+) -> RunReport | RunbookReport:
+    """Fill a runbook in, show it, ask, and follow it as far as it goes; with ``--plan`` return it as it is shown."""
+    look = looked_at(fleet, name, settings, language)
+    resolved = look.resolved()
+    require_all(look.runbook, resolved)
+    report = look.report(resolved)
+    filled, names = report.runbook, [node.name for node in fleet.nodes]
+    for mistake in command_mistakes(filled, commands.read, names):
+        raise UsageError(f"{look.runbook.file}: {mistake}", hint="nothing was run")
+    site, first = site_of(fleet), filled.steps[:1]
+    gate = [one for step in first if not (step.when or step.follows) for one in step.before]
+    if not report.refusal and (unmet := first_unmet(site, gate)):
+        report = replace(report, refusal=unmet.why)
+    report = replace(report, exit_code=ExitCode.REFUSED if report.refusal else ExitCode.OK)
+    if options.plan:
+        return report
+    if report.refusal:
+        raise Refused(f"refused, nothing was changed: {report.refusal}", hint="fab runbook.list shows which one fits")
+    if not options.as_json:
+        present_plan(replace(report, brief=True, next_command=""), view_of)
+    what = summary(filled)
+    consent(f"{what[:1].upper()}{what[1:]} ({fleet.cluster})?", yes=options.yes, environment=fleet.environment)
+    header = Header(
+        format=FORMAT,
+        id=new_run(fleet),
+        procedure=RUNBOOK,
+        cluster=fleet.cluster,
+        options=json.dumps({"name": filled.name, "set": {one.name: one.value for one in filled.settings}}),
+        premise=json.dumps(encode(filled)),
+        nodes=tuple(names),
+        owner=site.owner,
+        started=site.time.timestamp(),
+        fingerprint=look.facts.fingerprint,
+    )
+    silent = {node.name for node in look.facts.nodes if not node.read}
+    return _follow(fleet, commands, Logbook(site, header, 1, [], silent), options, ())
+
+
+def resume(
+    fleet: Fleet, known: Known, run: KnownRun, options: ChangeOptions, commands: OwnCommands | None
+) -> RunReport:
+    """Go on with a run, by its journal alone. A text that it waits for is consent, too."""
+    if commands is None:
+        raise UsageError("a runbook needs all nodes", hint=f"fab run.resume {run.header.id}, or pvefleet on this node")
+    _ask(fleet, run, "Go on with", yes=options.yes or bool(options.confirm))
+    return _follow(fleet, commands, _taken_over(fleet, known, run), options, known.runs)
+
+
+def close(fleet: Fleet, known: Known, run: KnownRun, options: ChangeOptions) -> RunReport:
+    """Give a run up. What its steps have done stays."""
+    _ask(fleet, run, "Give up", yes=options.yes)
+    logbook = _taken_over(fleet, known, run)
+    logbook.note("", RunState.CLEANED, f"by {logbook.site.owner}")
+    report = run_report(KnownRun(run.header, tuple(logbook.entries)))
+    return replace(report, notes=("what its steps have done or set stays as it is: fab cluster.status shows it",))
+
+
+def _ask(fleet: Fleet, run: KnownRun, verb: str, *, yes: bool) -> None:
+    header = run.header
+    question = f"{verb} run {header.id} of {header.owner} ({header.cluster}): {summary(filled_of(header))}?"
+    consent(question, yes=yes, environment=fleet.environment)
+
+
+def _taken_over(fleet: Fleet, known: Known, run: KnownRun) -> Logbook:
+    silent = {name for name, _ in known.unread}
+    return Logbook(site_of(fleet), run.header, last_epoch(run.entries) + 1, list(run.entries), silent)
+
+
+def _follow(
+    fleet: Fleet, commands: OwnCommands, logbook: Logbook, options: ChangeOptions, others: Sequence[KnownRun]
+) -> RunReport:
+    header, past = logbook.header, tuple(logbook.entries)
+    filled = filled_of(header)
+    around = AtWork(fleet, commands, logbook, filled, options, others)
+    try:
+        with copies.at_work(logbook.site.folder, header.id):
+            logbook.note("", TAKEN, f"{RunState.DONE} by {around.who}")
+            around.tell("begun", summary=summary(filled))
+            now = Follower(filled.steps, past, around, options.confirm).follow()
+            logbook.note("", now)
+            around.tell("ended", phase=now)
+    except KeyboardInterrupt as error:
+        with suppress(PvefleetError, KeyboardInterrupt):
+            logbook.note("", RunState.PAUSED, "interrupted")
+        raise Interrupted(f"interrupted: run {header.id} is open", hint=f"fab run.resume {header.id}") from error
+    report = run_report(KnownRun(header, tuple(logbook.entries)))
+    alone = not logbook.held_by and now is not RunState.DONE
+    return replace(report, notes=("no node has its journal: only this machine can go on with it",) if alone else ())

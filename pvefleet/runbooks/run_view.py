@@ -1,0 +1,94 @@
+"""A runbook while it is followed, on standard error. No live line: our commands have the terminal in between."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+
+from rich.console import Console
+from rich.text import Text
+
+from pvefleet.cluster.run import RunEvent
+from pvefleet.core.words import duration
+from pvefleet.engine.drive import Phase
+from pvefleet.runbooks.filled import Filled, FilledStep
+from pvefleet.runbooks.plain_text import plain
+from pvefleet.runbooks.view import command_line, print_step
+from pvefleet.views.console import console as console_on
+from pvefleet.views.console import print_led
+from pvefleet.views.present import print_event
+from pvefleet.views.prompt import ask_text, ask_yes
+from pvefleet.views.run import phase_words
+from pvefleet.views.translation import _, translator
+from pvefleet.views.untrusted_text import cleaned, one_line
+
+__all__ = ["command_line"]
+
+_ANSWERS = dict.fromkeys(("y", "yes", "o", "oui"), True) | dict.fromkeys(("n", "no", "non"), False)
+
+
+@contextmanager
+def _console() -> Iterator[Console]:
+    """Give standard error. Telling never stops a run; rich would end the program where a pipe is closed."""
+    with suppress(Exception, SystemExit):
+        yield console_on(sys.stderr)
+
+
+def tell(event: RunEvent, as_json: bool) -> None:
+    """Print what happens."""
+    with _console() as console:
+        if as_json:
+            print_event(event)
+            return
+        event, place = cleaned(event), f"[step {event.number}/{event.count}] "
+        if event.event == "begun":
+            console.print(Text(f"run {event.run} begun: {event.summary}"))
+        elif event.event == "waiting":
+            print_led(place, "", Text(f"waiting at most {duration(event.left or 0)}: {event.why}", "unseen"), console)
+        elif event.event == "step" and event.phase != Phase.INTENT:
+            said = Text.assemble(phase_words(event.phase), f": {event.title}", event.why and f" ({event.why})")
+            print_led(place, "", said, console)
+
+
+def show(step: FilledStep, filled: Filled) -> None:
+    """Print the step whose turn it is."""
+    with _console() as console:
+        console.print()
+        lead = f"[step {step.id}/{len(filled.steps)}] "
+        print_step(cleaned(step), lead, console, translator(filled.language), whole=False)
+
+
+def typed(line: str) -> None:
+    """Print a command that is given now."""
+    with _console() as console:
+        console.print(Text(f"> {one_line(line)}", "hint"), soft_wrap=True)
+
+
+def printed(lines: Sequence[str]) -> None:
+    """Print what a node has said."""
+    with _console() as console:
+        for line in lines:
+            console.print(Text(one_line(line.expandtabs())), soft_wrap=True)
+
+
+def decide(question: str, language: str) -> bool | None:
+    """Ask until the answer is yes, no, or none."""
+    choices = translator(language)(_("[yes/no; Enter alone pauses the run]"))
+    while (answer := ask_text(f"{plain(question)} {choices} ").lower()) and answer not in _ANSWERS:
+        continue
+    return _ANSWERS.get(answer)
+
+
+def tick(language: str) -> bool:
+    """Ask until a person says that a step is done, or says nothing."""
+    question = translator(language)(_("Type 'done' once it is; Enter alone pauses the run:"))
+    while (answer := ask_text(f"{question} ").lower()) not in ("done", "fait", ""):
+        continue
+    return bool(answer)
+
+
+def agreed(step: FilledStep, language: str) -> bool:
+    """Ask whether the native commands that were shown may be run."""
+    nodes = ", ".join(dict.fromkeys(one.node for one in step.native))
+    return ask_yes(translator(language)(_("Run this on {nodes}?")).format(nodes=nodes))

@@ -1,0 +1,224 @@
+"""The cluster as the templates of a runbook see it. docs/runbooks.md lists what they may name: that is promised."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cache, partial
+
+from pvefleet.cluster import ceph_health
+from pvefleet.cluster.guest_inventory import Guest
+from pvefleet.cluster.ha_view import ha_view
+from pvefleet.cluster.membership import conf_of_record, membership
+from pvefleet.cluster.report_fields import cluster_name
+from pvefleet.cluster.status import GuestState
+from pvefleet.core.inventory import NodeEntry
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.failover.checks import Wish, decide, sid
+from pvefleet.failover.decision import Relocated
+from pvefleet.guests.guest_inventory import guest_inventory
+from pvefleet.guests.guest_needs import needs
+from pvefleet.guests.replication_jobs import copies_to
+from pvefleet.guests.snapshot_disks import view
+from pvefleet.ha.guest_steps import release
+from pvefleet.runbooks.backups import newest_backups
+
+
+@dataclass(eq=False, repr=False)
+class NodeValue:
+    """A node. As a text it is its name in hosts.toml; in a native command *pve*, its own."""
+
+    name: str
+    pve: str
+    login: str = ""
+    links: Mapping[int, str] = field(default_factory=dict)
+    bmc: str = ""
+    votes: int = 1
+    answers: bool = False
+    osds: tuple[int, ...] = ()
+    others: list[NodeValue] = field(default_factory=list)
+    """Those with quorum first, then those that answer."""
+    guests: list[GuestValue] = field(default_factory=list)
+    jobs: list[JobValue] = field(default_factory=list)
+    """Those that copy to it."""
+
+    def __str__(self) -> str:
+        return self.name
+
+    @property
+    def peer(self) -> NodeValue:
+        """The other node on which commands are best given; itself where it is the only one."""
+        return self.others[0] if self.others else self
+
+    @property
+    def missing(self) -> list[NodeValue]:
+        """The others that do not answer; while all do, all: a page is printed for the day on which it is alone."""
+        return [one for one in self.others if not one.answers] or self.others
+
+    @property
+    def address(self) -> str:
+        """Where the other nodes reach it."""
+        return next(iter(self.links.values()), self.pve)
+
+    @property
+    def ssh(self) -> tuple[str, ...]:
+        """The words by which another node logs in there, as Proxmox VE itself does."""
+        known = f"UserKnownHostsFile=/etc/pve/nodes/{self.pve}/ssh_known_hosts"
+        return ("ssh", "-o", "BatchMode=yes", "-o", f"HostKeyAlias={self.pve}", "-o", known, f"root@{self.address}")
+
+    @property
+    def link_options(self) -> tuple[str, ...]:
+        """Its addresses, as ``pvecm add`` takes them."""
+        return tuple(word for link, address in self.links.items() for word in (f"--link{link}", address))
+
+
+@dataclass(eq=False, repr=False)
+class GuestValue:
+    """A guest. As a text it is its number."""
+
+    id: str
+    node: NodeValue
+    container: bool = False
+    name: str = ""
+    running: bool = False
+    onboot: bool = False
+    ha: bool = False
+    lock: str = ""
+    storage: str = ""
+    datasets: tuple[str, ...] = ()
+    half_snapshots: tuple[str, ...] = ()
+    backup: str = ""
+    backup_node: str = ""
+    jobs: list[JobValue] = field(default_factory=list)
+    _failover: Callable[[], Relocated | None] = lambda: None
+
+    def __str__(self) -> str:
+        return self.id
+
+    @property
+    def cli(self) -> str:
+        """The native command for it."""
+        return "pct" if self.container else "qm"
+
+    @property
+    def sid(self) -> str:
+        """What HA calls it."""
+        return f"{'ct' if self.container else 'vm'}:{self.id}"
+
+    @property
+    def file(self) -> str:
+        """Its configuration, below a node's directory in /etc/pve/nodes."""
+        return f"{'lxc' if self.container else 'qemu-server'}/{self.id}.conf"
+
+    @property
+    def migration(self) -> tuple[str, ...]:
+        """The options by which it migrates while it runs."""
+        return ("--restart",) if self.container else ("--online", "--with-local-disks")
+
+    @property
+    def target(self) -> NodeValue | None:
+        """Where ``guest.failover`` would have it; None where that would leave it."""
+        going = self._failover()
+        return next((one for one in self.node.others if going and one.name == going.target), None)
+
+    @property
+    def refuge(self) -> NodeValue:
+        """Where it is best migrated to: a node with its copy, else any."""
+        return next((job.target for job in self.jobs), self.node.peer)
+
+
+@dataclass(eq=False, repr=False)
+class JobValue:
+    """A replication job. As a text it is its id."""
+
+    id: str
+    guest: GuestValue
+    target: NodeValue
+    schedule: str = "*/15"
+    enabled: bool = True
+
+    def __str__(self) -> str:
+        return self.id
+
+
+def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[str, object]:
+    """Return what templates may name, by the facts as far as anybody has seen them, else by hosts.toml."""
+    members, record = membership(facts), conf_of_record(facts)
+    nodes = {entry.name: _node(facts, entry) for entry in entries}
+    sides = [name for side in members.partitions for name in side.viewers]
+    ranked = sorted(nodes.values(), key=lambda one: ([*sides, one.name].index(one.name), not one.answers))
+    for node in nodes.values():
+        node.others = [one for one in ranked if one is not node]
+    guests = _guests(facts, nodes)
+    replication = view(facts)
+    jobs = [
+        JobValue(job.id, guests[job.guest], nodes[target], job.schedule or "*/15", not job.disabled)
+        for job in replication.jobs
+        if job.guest in guests and (target := copies_to(replication, job)) in nodes
+    ]
+    for job in jobs:
+        job.guest.jobs.append(job)
+        job.target.jobs.append(job)
+    releases = [found[:2] for node in facts.seen if (found := release(node))]
+    return {
+        "cluster": cluster_name(facts),
+        "nodes": list(nodes.values()),
+        "through": ranked[0],
+        "guests": list(guests.values()),
+        "jobs": jobs,
+        "links": sorted({link for node in nodes.values() for link in node.links}),
+        "qdevice": (record.conf.qdevice.host or "") if record and record.conf.qdevice else "",
+        "ceph": any(node.osds for node in nodes.values()),
+        "release": min(releases, default=(0, 0)),
+        "votes": sum(node.votes for node in nodes.values()),
+    }
+
+
+def _node(facts: ClusterFacts, entry: NodeEntry) -> NodeValue:
+    peer, daemons = membership(facts).by_name(entry.name), ceph_health.daemons(facts, entry.name)
+    return NodeValue(
+        name=entry.name,
+        pve=entry.pve_name,
+        login=f"{entry.user}@{entry.endpoint}" if entry.endpoint.host else "",
+        links=dict(peer.addresses if peer else entry.links),
+        bmc=str(entry.bmc.endpoint) if entry.bmc else "",
+        votes=peer.votes if peer else 1,
+        answers=any(one.name == entry.name for one in facts.seen),
+        osds=daemons.osds if daemons else (),
+    )
+
+
+def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, GuestValue]:
+    @cache
+    def going(node: str) -> Mapping[int, Relocated]:
+        return {one.vmid: one for one in decide(facts, Wish(node), supposed=True).going}
+
+    def failover(guest: Guest) -> Relocated | None:
+        return going(guest.node).get(guest.vmid)
+
+    resources = ha_view(facts, membership(facts)).resources or {}
+    storages, backups = view(facts).storages or {}, newest_backups(facts)
+    found = {}
+    for guest in (one for one in guest_inventory(facts).guests if one.node in nodes and one.outside is None):
+        resource, conf = resources.get(sid(guest)), guest.conf
+        value = GuestValue(
+            id=str(guest.vmid),
+            node=nodes[guest.node],
+            container=guest.type == "lxc",
+            name=guest.name or "",
+            running=guest.state is GuestState.RUNNING,
+            ha=resource is not None and resource.state != "ignored",
+            lock=guest.lock or "",
+            _failover=partial(failover, guest),
+        )
+        if conf is not None:
+            wants = needs(guest.vmid, guest.type, conf, storages)
+            value.onboot, value.datasets = wants.onboot, tuple(disk.dataset for disk in wants.disks)
+            value.half_snapshots = tuple(one.name for one in conf.snapshots if one.snapstate)
+            named = (text.partition(":")[0] for _, text in conf.options if "media=cdrom" not in text)
+            value.storage = next((name for name in named if name in storages), "")
+        if guest.vmid in backups:
+            value.backup_node, value.backup = backups[guest.vmid][0], backups[guest.vmid][1].volid
+        value.node.guests.append(value)
+        found[guest.vmid] = value
+    return found
