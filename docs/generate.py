@@ -31,6 +31,7 @@ from pvefleet.cluster.replication import (
 )
 from pvefleet.cluster.run import PlanReport, RunListReport, RunNoteReport, RunReport, ShownRun
 from pvefleet.cluster.status import LinksReport, NodesReport, StatusReport
+from pvefleet.cluster.timeline import TimelineReport
 from pvefleet.core.evidence import EvidenceReport
 from pvefleet.corosync.report import CorosyncReport
 from pvefleet.evidence.power import PowerReport
@@ -42,6 +43,8 @@ from pvefleet.guests.report import GuestListReport
 from pvefleet.ha.recover_report import RecoverReport
 from pvefleet.ha.what_if_report import WhatIfReport
 from pvefleet.joining.qdevice_checks import QdeviceReport
+from pvefleet.runbooks.drill_report import DrillReport
+from pvefleet.runbooks.report import LintReport, PaperReport, RehearsalReport, RunbookListReport, RunbookReport
 from pvefleet.snapshots.report import OrphansReport, SnapshotConfigReport, SnapshotListReport
 from pvefleet.status.backup_report import BackupReport
 from pvefleet.status.check_report import CheckReport
@@ -104,6 +107,13 @@ REPORTS: dict[str, type[Any]] = {
     "run.show": ShownRun,
     "run.resume": RunReport,
     "run.pause": RunNoteReport,
+    "run.report": TimelineReport,
+    "runbook.list": RunbookListReport,
+    "runbook.show": RunbookReport,
+    "runbook.print": PaperReport,
+    "runbook.lint": LintReport,
+    "runbook.rehearse": RehearsalReport,
+    "runbook.drill": DrillReport,
     "node.prepare": PrepareReport,
     "node.evidence": EvidenceReport,
     "node.power": PowerReport,

@@ -83,6 +83,7 @@ def _system(*names: str) -> tuple[str, ...]:
 
 
 _EDITS, _STEPS = _system("faults_in_edits"), _system("killed_at_every_step")
+_BOOKS = _system("every_runbook")
 _OF_CLUSTERS = tuple(f"tests/{room}" for room in ("joining", "corosync", "certificates", "evidence", "engine"))
 _OF_GUESTS = tuple(f"tests/{room}" for room in ("guests", "snapshots", "replication", "failover", "views"))
 PARTS: tuple[Part, ...] = (
@@ -135,6 +136,25 @@ PARTS: tuple[Part, ...] = (
         "a million mutations of what the parsers read",
         ("tests/parsers",),
         ("-k", "mutated", "--mutations", "1000000", "--timeout", "1800", "-n", "auto"),
+    ),
+    Part(
+        "runbooks for quorum, corosync and certificates, by the tool and by paper",
+        _BOOKS,
+        BY_TEST,
+        ("for_the_cluster",),
+    ),
+    Part(
+        "runbooks for nodes that are lost, restored and replaced, by the tool and by paper",
+        _BOOKS,
+        BY_TEST,
+        ("for_a_node",),
+    ),
+    Part("runbooks for guests and storage, by the tool and by paper", _BOOKS, BY_TEST, ("for_guests",)),
+    Part(
+        "runbooks for planned work, by the tool and by paper; a rehearsal on a lab like another",
+        _BOOKS,
+        BY_TEST,
+        ("for_planned_work", "is_rehearsed"),
     ),
 )
 

@@ -11,7 +11,6 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.reach import unread_nodes
 from pvefleet.cluster.report_fields import common
 from pvefleet.cluster.timers import cluster_timers
-from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.words import duration, span
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -26,10 +25,11 @@ from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_needs import Needs, needs
 from pvefleet.guests.replica_tail import pool_of
 from pvefleet.ha.forecast import Fate
-from pvefleet.ha.what_if import Supposition, keeps_quorum, what_if
+from pvefleet.ha.what_if import keeps_quorum
 from pvefleet.ha.what_if_report import GuestFate
 from pvefleet.runbooks.backups import newest_backups
 from pvefleet.runbooks.drill_report import DrillReport, GuestDrill, Way
+from pvefleet.runbooks.ha_fates import ha_fates
 
 READS = (
     *(Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION, Section.HA),
@@ -97,7 +97,7 @@ def _of_node(facts: ClusterFacts, node: str, guests: Sequence[Guest]) -> Iterato
         return
     decision = decide(facts, Wish(node), supposed=True)
     going, staying = _timed(facts, decision.going), {one.vmid: one for one in decision.staying}
-    fates, backups = _fates(facts, node), newest_backups(facts, without=node)
+    fates, backups = ha_fates(facts, node), newest_backups(facts, without=node)
     for guest in guests:
         row = GuestDrill(guest.vmid, guest.name or "", node, Way.NONE)
         if guest.vmid in going:
@@ -127,15 +127,6 @@ def _timed(facts: ClusterFacts, going: Sequence[Relocated]) -> dict[int, tuple[R
         found[guest.vmid] = guest, seconds + _START * (before // _AT_ONCE + 1)
         seconds += guest.pause
     return found
-
-
-def _fates(facts: ClusterFacts, node: str) -> Mapping[int, GuestFate]:
-    """Return what HA would make of its guests on that node."""
-    try:
-        report = what_if(facts, Supposition(lost=(node,)))
-    except Refused:
-        return {}
-    return {one.vmid: one for one in report.guests if one.under_ha and one.source == node}
 
 
 def _held(facts: ClusterFacts, row: GuestDrill, wants: Needs, stays: NotMoved, fate: GuestFate | None) -> GuestDrill:

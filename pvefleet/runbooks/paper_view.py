@@ -69,29 +69,33 @@ def _prose(prose: Iterable[str]) -> Iterator[str]:
         yield ("\n" if kind in ("- ", "  ") else "\n\n").join(texts)
 
 
+def _led(label: str, *texts: str) -> str:
+    return " ".join((f"**{label}**", *texts))
+
+
 def _fenced(language: str, lines: Iterable[object]) -> str:
     return "\n".join((f"```{language}", *map(str, lines), "```"))
 
 
 def _tests(label: str, conditions: tuple[Condition, ...]) -> Iterator[str]:
     if conditions:
-        yield f"**{label}** {'; '.join(one.words for one in conditions)}"
+        yield _led(label, "; ".join(one.words for one in conditions))
         yield _fenced("console", (f"{one.test} && echo yes || echo no" for one in conditions))
 
 
 def _step(step: FilledStep, say: Say) -> Iterator[str]:
     yield f"## {step.id}. {step.title}"
     if step.follows:
-        yield f"**{say(_('Only if:'))}** {say(_('step {number} was done')).format(number=step.follows)}"
+        yield _led(say(_("Only if:")), say(_("step {number} was done")).format(number=step.follows))
     yield from _tests(say(_("Only if:")), step.when)
     yield from _prose(step.prose)
     yield from _tests(say(_("Before:")), step.before)
     if step.ask:
-        yield f"**{say(_('Decide:'))}** {step.ask} {say(_('If not, skip this step.'))}"
+        yield _led(say(_("Decide:")), step.ask, say(_("If not, skip this step.")))
     if step.human:
-        yield f"**{say(_('By hand:'))}** {step.human}"
+        yield _led(say(_("By hand:")), step.human)
     if step.native:
-        yield f"**{say(_('Type:'))}**"
+        yield _led(say(_("Type:")))
         yield _fenced("console", step.native)
     if step.ours:
         yield say(_("Where pvefleet runs, it does this step:"))

@@ -78,7 +78,10 @@ def require_all(runbook: Runbook, resolved: Resolved) -> None:
 def _subjects(parameter: Parameter, values: Mapping[str, Any], findings: Sequence[Finding]) -> tuple[str, ...]:
     """Return what the findings are about that have the first of its codes which occurs."""
     for code in parameter.codes:
-        found = (one.subject for one in findings if one.code.startswith(code))
+        found = [one.subject for one in findings if one.code.startswith(code)]
+        if parameter.kind is ParameterKind.GUEST:
+            # That of a snapshot is 100/NAME.
+            found = [one.partition("/")[0] for one in found]
         if fit := tuple(dict.fromkeys(one for one in found if _value(parameter, one, values) is not None)):
             return fit
     return ()

@@ -14,7 +14,7 @@ from pvefleet.core.words import duration
 from pvefleet.engine.drive import Phase
 from pvefleet.runbooks.filled import Filled, FilledStep
 from pvefleet.runbooks.plain_text import plain
-from pvefleet.runbooks.view import command_line, print_step
+from pvefleet.runbooks.view import print_step
 from pvefleet.views.console import console as console_on
 from pvefleet.views.console import print_led
 from pvefleet.views.present import print_event
@@ -22,8 +22,6 @@ from pvefleet.views.prompt import ask_text, ask_yes
 from pvefleet.views.run import phase_words
 from pvefleet.views.translation import _, translator
 from pvefleet.views.untrusted_text import cleaned, one_line
-
-__all__ = ["command_line"]
 
 _ANSWERS = dict.fromkeys(("y", "yes", "o", "oui"), True) | dict.fromkeys(("n", "no", "non"), False)
 

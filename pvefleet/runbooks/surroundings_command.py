@@ -23,6 +23,7 @@ from pvefleet.runbooks import run_view
 from pvefleet.runbooks.filled import Condition, Filled, FilledStep
 from pvefleet.runbooks.following import WAITS, Outcome, Unmet
 from pvefleet.runbooks.plain_text import plain
+from pvefleet.runbooks.view import command_line
 
 _TEST_SECONDS = 30.0
 _PAUSE = 1.0
@@ -153,7 +154,7 @@ class AtWork:
         takes = self.commands.read(words)
         more = ["--yes"] if self.options.yes and "yes" in takes and not takes["yes"] else []
         more += [f"--confirm={confirm}"] if confirm and "confirm" in takes and not takes["confirm"] else []
-        run_view.typed(run_view.command_line(words))
+        run_view.typed(command_line(words))
         code = self.commands.run(self.fleet, (words[0], *more, *words[1:]))
         if code == ExitCode.INTERRUPTED:
             raise KeyboardInterrupt
@@ -164,7 +165,7 @@ class AtWork:
             if plan.get("exit_code") == ExitCode.OK and (text := plan.get("confirmation")) not in (None, "", confirm):
                 return Outcome(Phase.PAUSED, f"{WAITS}{text}")
         phase = Phase.REFUSED if code in _NOT_BEGUN else Phase.STUCK
-        return Outcome(phase, f"{run_view.command_line(words)} has ended with {code}")
+        return Outcome(phase, f"{command_line(words)} has ended with {code}")
 
     def _begun_by(self, step: FilledStep) -> list[KnownRun]:
         """Return the changes that earlier attempts at a step have begun: on their machines, while it was under way."""

@@ -22,6 +22,7 @@ from pvefleet.guests.replication_jobs import copies_to
 from pvefleet.guests.snapshot_disks import view
 from pvefleet.ha.guest_steps import release
 from pvefleet.runbooks.backups import newest_backups
+from pvefleet.runbooks.ha_fates import ha_fates
 
 
 @dataclass(eq=False, repr=False)
@@ -91,6 +92,7 @@ class GuestValue:
     backup_node: str = ""
     jobs: list[JobValue] = field(default_factory=list)
     _failover: Callable[[], Relocated | None] = lambda: None
+    _by_ha: Callable[[], str] = str
 
     def __str__(self) -> str:
         return self.id
@@ -123,8 +125,9 @@ class GuestValue:
 
     @property
     def refuge(self) -> NodeValue:
-        """Where it is best migrated to: a node with its copy, else any."""
-        return next((job.target for job in self.jobs), self.node.peer)
+        """Where it is best migrated to: where HA's rules would have it, else a node with its copy, else any."""
+        allowed = [one for one in self.node.others if self.ha and one.name == self._by_ha()]
+        return (*allowed, *(job.target for job in self.jobs), self.node.peer)[0]
 
 
 @dataclass(eq=False, repr=False)
@@ -196,6 +199,12 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
     def failover(guest: Guest) -> Relocated | None:
         return going(guest.node).get(guest.vmid)
 
+    fates = cache(partial(ha_fates, facts))
+
+    def by_ha(guest: Guest) -> str:
+        fate = fates(guest.node).get(guest.vmid)
+        return (fate.target or "") if fate else ""
+
     resources = ha_view(facts, membership(facts)).resources or {}
     storages, backups = view(facts).storages or {}, newest_backups(facts)
     found = {}
@@ -210,6 +219,7 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
             ha=resource is not None and resource.state != "ignored",
             lock=guest.lock or "",
             _failover=partial(failover, guest),
+            _by_ha=partial(by_ha, guest),
         )
         if conf is not None:
             wants = needs(guest.vmid, guest.type, conf, storages)

@@ -20,7 +20,7 @@ address = "127.0.0.1:2"
 """
 
 WITHOUT_ARGUMENTS = {
-    0: "emergency",
+    0: "emergency runbook.lint",
     1: """
         cluster.acme-plugin cluster.acme-register cluster.create cluster.discover cluster.qdevice-setup
         completion explain node.power parse
@@ -37,6 +37,7 @@ WITHOUT_ARGUMENTS = {
         cluster.test-link cluster.wizard
         guest.failback guest.failover guest.migrate guest.salvage guest.switchover
         ha.what-if ha.wizard node.drain node.evidence node.prepare node.reboot node.shutdown node.ssh node.undrain
+        runbook.print runbook.rehearse runbook.run runbook.show
     """,
     3: """
         ha.arm ha.disarm cluster.qdevice-remove cluster.renew-certs cluster.restart-corosync cluster.set-totem
@@ -47,7 +48,8 @@ WITHOUT_ARGUMENTS = {
         cluster.logs cluster.nodes cluster.preflight cluster.qdevice-status cluster.status cluster.trust
         cluster.list node.record guest.list ha.groups ha.rules ha.status
         replication.list replication.log replication.status
-        run.clean run.list run.resume run.show run.undo snapshot.list snapshot.orphans
+        run.clean run.list run.report run.resume run.show run.undo runbook.drill runbook.list
+        snapshot.list snapshot.orphans
     """,
 }
 """With which exit code a task ends that is given nothing: 1 is Invoke's own, where it demands a word."""

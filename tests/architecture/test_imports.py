@@ -24,15 +24,13 @@ LIBRARIES = {
     "fabric": ("pvefleet.fleet.ssh", "pvefleet.app.ssh_program"),
     "invoke": ("pvefleet.fleet.ssh", "pvefleet.app", "pvefleet.__main__", "fabfile.__init__", "lab.cli", "tasks"),
     "jc": ("parsers.jcbridge",),
-    "jinja2": ("pvefleet.views",),
-    "markdown_it": ("pvefleet.runbook",),
-    "mdit_py_plugins": ("pvefleet.runbook",),
+    "jinja2": ("pvefleet.views", "pvefleet.runbooks"),
+    "markdown_it": ("pvefleet.runbooks",),
     "mfusepy": ("lab",),
     "paramiko": ("pvefleet.fleet.ssh",),
     "platformdirs": ("pvefleet.fleet",),
     "rich": ("pvefleet.views",),
     "testinfra": ("pvefleet.status.acceptance_backend",),
-    "yaml": ("pvefleet.runbook",),
 }
 """What may be imported, and by which modules and packages; what is not listed, by none.
 
@@ -49,7 +47,14 @@ ONLY_IN_BODIES = {
     "docs": ("tasks",),
     "lab": ("tasks", "pvefleet"),
     "fabfile": ("pvefleet",),
-    "pvefleet.fleet.ssh": ("pvefleet.app", "pvefleet.joining", "pvefleet.status", "fabfile", "tasks"),
+    "pvefleet.fleet.ssh": (
+        "pvefleet.app",
+        "pvefleet.joining",
+        "pvefleet.status",
+        "pvefleet.runbooks",
+        "fabfile",
+        "tasks",
+    ),
     "fabric": ("tasks",),
 }
 """Import to the modules that may write it only inside a function: it is slow, or is not there on a node."""
@@ -98,6 +103,7 @@ PURE = (
     *("pvefleet.cluster", "pvefleet.findings", "pvefleet.ha", "pvefleet.guests", "pvefleet.replication"),
     *("pvefleet.snapshots", "pvefleet.corosync", "pvefleet.failover", "pvefleet.certificates", "pvefleet.status"),
     *("pvefleet.joining", "pvefleet.evidence", "pvefleet.wizards", "pvefleet.drain", "pvefleet.agent"),
+    "pvefleet.runbooks",
 )
 """They judge, and touch nothing of the world: neither files nor clocks, processes or the terminal."""
 TOUCHING = ("command", VIEW, "program")

@@ -12,7 +12,7 @@ import fabfile
 
 SYSTEM = Path(__file__).parents[1] / "system"
 
-AFTER_A_QUESTION = ("ha.recover",)
+AFTER_A_QUESTION = ("ha.recover", "runbook.run")
 """Tasks that change something once they have asked how: they hand over no procedure before that."""
 
 

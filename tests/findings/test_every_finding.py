@@ -44,7 +44,9 @@ from tests.support.replication_world import DAY, HOUR, MINUTE, ReplicationWorld
 from tests.support.world import NOW, World, WorldNode
 
 AREAS = frozenset(
-    "NOD QUO QDV COR LNK CFG CLU PMX CLK VER NAM SVC RUN CRT ACM PRE HAV REP GST SNP DRN CEP RBT SIT ARC OUT".split()  # noqa: SIM905 - a table
+    """
+    NOD QUO QDV COR LNK CFG CLU PMX CLK VER NAM SVC RUN CRT ACM PRE HAV REP GST SNP DRN CEP RBT SIT ARC OUT STO
+    """.split()  # noqa: SIM905 - a table
 )
 """Areas whose findings reports have."""
 
@@ -91,6 +93,10 @@ def of_check_of_guests(world: CoverWorld) -> Sequence[Finding]:
 
 def of_check_of_links(world: GuestWorld) -> Sequence[Finding]:
     return check_report(world.facts(Section.GUESTS, Section.GUEST_CONFIGS, Section.PREFLIGHT)).findings
+
+
+def of_check_of_storage(world: World) -> Sequence[Finding]:
+    return check_report(world.facts(Section.ROOM, Section.CEPH)).findings
 
 
 def of_acme(world: World) -> Sequence[Finding]:
@@ -271,6 +277,10 @@ def is_(field: str, value: object) -> Spoil:
 
 def says(source: str, text: str, exit_: int = 0, err: str = "") -> Spoil:
     return lambda world: world["pve02"].overrides.update({source: (exit_, text, err)})
+
+
+def storage(row: str) -> Spoil:
+    return says("room-storages", f"Name Type Status Total Used Available %\n{row}\n")
 
 
 def upgrade(step: str, *, removed: int = 0) -> Spoil:
@@ -734,6 +744,11 @@ CASES = (
     Case("OUT-W-0003", of_a_file, three, lambda world: setattr(world, "not_kept", ("members",))),
     Case("CEP-E-0001", of_reboot, with_ceph, lambda world: setattr(world.ceph, "min_size", 3)),
     Case("CEP-W-0002", of_reboot, with_ceph, noout_left),
+    Case("CEP-W-0003", of_check_of_storage, with_ceph, lambda world: world.ceph.down.append(1)),
+    Case("CEP-W-0004", of_check_of_storage, with_ceph, lambda world: world.kill("pve03")),
+    Case("CEP-W-0005", of_check_of_storage, with_ceph, lambda world: setattr(world.ceph, "used", 0.96)),
+    Case("STO-W-0001", of_check_of_storage, three, storage("tank zfspool active 1000 960 40 96.00%")),
+    Case("STO-W-0002", of_check_of_storage, three, storage("nas nfs inactive 0 0 0 0.00%")),
     Case("RBT-I-0001", of_next_boot, three, says("next-boot", "running 6.8.12-9-pve\ninstalled 6.14.8-2-pve\n")),
     Case("RBT-I-0002", of_reboot, inhabited, lambda world: setattr(world["pve02"], "hostname", "office")),
     Case("RBT-E-0003", of_update, inhabited, upgrade("Remv proxmox-ve [9.1.0]", removed=1)),

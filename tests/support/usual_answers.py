@@ -146,6 +146,9 @@ class UsualAnswers:
         head, size = "Name Type Status Total Used Available %\n", f"{9 << 30} {1 << 30} {8 << 30} 11.11%"
         return 0, f"{head}local dir active {size}\nlocal-zfs zfspool active {size}\n", ""
 
+    def _backups(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, "zone +0000\n", ""
+
     def _room_mappings(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "", ""
 

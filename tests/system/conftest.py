@@ -141,16 +141,17 @@ class Operator:
         return last_of(self.status, settled, seconds)
 
 
-def well(operator: Operator, lab: Lab) -> bool:
-    """Wait until the cluster is well, and return whether it is.
+def well(operator: Operator, lab: Lab, *, but_for_run: str = "") -> bool:
+    """Wait until the cluster is well, and return whether it is; a run that is named may still be open.
 
     A replication job that ran while a node was away has failed, and is tried again five minutes later by itself. Who
     has mended the node runs the job at once.
     """
 
     def ill(ran: Ran) -> bool:
-        told = {code for code, _ in ran.findings if "-I-" not in code}
-        return ran.exit != 0 and not (lab.spec.pve == MIXED and told == {"VER-W-0001"})
+        told = {(code, subject) for code, subject in ran.findings if "-I-" not in code}
+        mixed = lab.spec.pve == MIXED and {code for code, _ in told} == {"VER-W-0001"}
+        return ran.exit != 0 and not mixed and told != {("RUN-W-0001", but_for_run)}
 
     end = time.monotonic() + SETTLE_SECONDS
     while ill(ran := operator.status()) and time.monotonic() < end:

@@ -107,5 +107,6 @@ def test_whoever_may_live_refuses_it(operator: Operator, lab: Lab, tmp_path: Pat
     )
 
     assert ran.exit == 3, ran.err
-    assert "EVD-E-0001:pve02" in ran.err or "VOT" in ran.err
+    # One that is cut off from the others alone is read, and says itself whom it sees.
+    assert ("EXP-E-0002:lab" if how == "partitioned" else "EVD-E-0001:pve02") in ran.err
     assert b"Expected votes:   3" in lab.exec("pve01", ["corosync-quorumtool", "-s"])[1]

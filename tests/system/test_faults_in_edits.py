@@ -79,7 +79,7 @@ def test_an_edit_ends_in_one_configuration_whatever_strikes_a_node(
     assert code in codes, (lines[-1]["steps"], err)
 
     assert eventually(lambda: len(set(state(changed))) == 1 and quorate(changed), COMES_BACK), state(changed)
-    assert well(operator, changed)
+    assert well(operator, changed, but_for_run=run)
     back = code != 0 and ended(operator.hosts, tmp_path, run) == "undone"
     # Short of a node that cannot come back by itself, a setting that was being written is in place in the end.
     assert not (back and (change, step) == ("set-totem", "write/") and fault in GO_ON)
@@ -111,7 +111,7 @@ def test_a_disk_that_fills_up_before_the_edit_keeps_the_old_configuration_everyw
     assert code == 20, (lines[-1]["steps"], err)
     assert any("the disk of pve02 is full" in one["why"] for one in lines[-1]["steps"]), lines[-1]["steps"]
     assert found == before
-    assert well(operator, changed)
+    assert well(operator, changed, but_for_run=run)
     code, report, err = resume(operator.hosts, tmp_path / "two", run)
     assert code == 0, (report["steps"], err)
     assert "token: 1290" in conf(changed)

@@ -67,7 +67,7 @@ def ended(lab: Lab, running: Changing, before: dict[str, int]) -> Struck:
 
 def goes_on(lab: Lab, operator: Operator, state: Path, run: str) -> None:
     """Everything is mended: the run comes to its end from another machine, and the cluster is well."""
-    assert well(operator, lab)
+    assert well(operator, lab, but_for_run=run)
     before = starts(lab, NEXT)
     code, report, err = resume(operator.hosts, state, run)
     assert code == 0, err

@@ -75,7 +75,7 @@ def test_a_node_that_dies_in_its_restart_stops_everything(operator: Operator, la
     assert restarted(lab, before) == dict.fromkeys(before, 0), "no other node was touched"
     assert lost == []
     lab.restore()
-    assert well(operator, lab)
+    assert well(operator, lab, but_for_run=lines[-1]["id"])
     code, _, err = resume(operator.hosts, tmp_path / "two", lines[-1]["id"])
     assert code == 0, err
 

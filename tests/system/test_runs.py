@@ -171,7 +171,7 @@ def test_a_node_that_dies_in_its_restart_stops_everything(operator: Operator, la
     assert starts(lab, "pve03")["pve03"] == before["pve03"], "no second node was touched"
 
     lab.restore()
-    assert well(operator, lab)
+    assert well(operator, lab, but_for_run=report["id"])
     code, report, err = resume(operator.hosts, tmp_path / "two", report["id"])
     assert code == 0, err
 

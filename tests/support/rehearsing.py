@@ -1,0 +1,94 @@
+"""A new lab that suits a runbook, broken for it, and brought back by the tool or by the printed page."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import fabfile
+from lab.client import Lab
+from lab.launch import free_block
+from lab.spec import LabSpec
+from pvefleet.app.own_commands import OwnCommands
+from pvefleet.fleet.environment import Environment
+from pvefleet.runbooks.command import list_runbooks, looked_at, paper
+from pvefleet.runbooks.lab_command import RehearsalLab, lab_in
+from pvefleet.runbooks.paper_view import paper as printed
+from pvefleet.runbooks.rehearse_command import Broken, broken, faults, is_new, rehearse_on
+from tests.support.labs import end
+from tests.support.paper import follow
+
+FIRST_BLOCK = 61
+SHIPPED = sorted(path.stem for path in (Path(__file__).parents[2] / "runbooks").glob("*.md") if "." not in path.stem)
+WITH_HA = ("lost-node", "nodes-rebooted", "ha-failover-test", "rolling-reboot", "site-power", "upgrade-8-to-9")
+OF_TWO = ("lost-quorum-two-nodes", "lost-quorum-qdevice")
+MAKE_THEIR_SUBJECT = ("guest-from-backup", "encrypted-datasets")
+"""The backup and the guest that they are about are made when the lab is broken: they are printed after that."""
+
+_PICTURE = r"""
+corosync-quorumtool -s | grep -E '^(Quorate|Expected|Total|Flags)'
+grep -E 'name:|_addr:' /etc/pve/corosync.conf | sort
+pveversion | cut -d . -f 1
+(qm list | awk 'NR > 1 {print $1, $3}'; pct list | awk 'NR > 1 {print $1, $2}') | sort
+pvesr list | awk '{print $1, $2, $NF}'
+grep -E '^(vm|ct):' /etc/pve/ha/resources.cfg | sort
+grep -E '^[a-z]|disable' /etc/pve/storage.cfg | sort
+grep -c '^lock:' /etc/pve/local/*/*.conf | sort
+"""
+
+
+@dataclass(frozen=True)
+class Rehearsal:
+    """One runbook, and the lab for it: as the tests have it, and as the tool does."""
+
+    name: str
+    lab: Lab
+    ours: RehearsalLab
+
+    def break_it(self) -> Broken:
+        return broken(self.ours, self.name, ())
+
+    def picture(self) -> dict[str, str]:
+        """What each node says of votes, links, its release, guests, jobs, HA and storages."""
+        return {node: self.lab.exec(node, ["sh", "-c", _PICTURE], timeout=60)[1].decode() for node in self.lab.names}
+
+    def fitting(self) -> list[str]:
+        with self.ours.fleet() as fleet:
+            return [row.name for row in list_runbooks(fleet, "en").runbooks if row.fits]
+
+    def by_the_tool(self, state: Broken) -> list[str]:
+        """Return the steps that were done."""
+        report, _ = rehearse_on(self.ours, self.name, state)
+        assert (report.exit_code, report.findings) == (0, ()), report
+        return [str(number) for number, step in enumerate(report.steps, 1) if step.phase == "done"]
+
+    def by_paper(self) -> list[str]:
+        """Print it while all is well, break the lab, follow the page, and return the steps that were done."""
+        faults(self.ours, lambda one: one.code.startswith("HAV-E"))
+        state = self.break_it() if self.name in MAKE_THEIR_SUBJECT else None
+        with self.ours.fleet() as fleet:
+            look = looked_at(fleet, self.name, state.settings if state else (), "en")
+            settings = [f"{one.name}={one.value}" for one in look.resolved(rehearsing=True).settings if one.value]
+            report = paper(fleet, self.name, settings=settings, language="en")
+        state = state or self.break_it()
+        done = follow(self.lab, printed(report), {step.id: step.lab for step in report.copies[0].steps})
+        assert faults(self.ours, is_new(state.before)) == ()
+        return done
+
+
+@contextmanager
+def rehearsal(name: str, folder: Path, **shape: Any) -> Iterator[Rehearsal]:
+    end()
+    usual = {"ha": name in WITH_HA, "nodes": 2 if name in OF_TWO else 3, "pve": "8" if "8-to-9" in name else "9.2"}
+    lab = Lab.of(LabSpec(**(usual | shape), block=free_block(FIRST_BLOCK), haste=2.5), folder, tied=True)
+    try:
+        with lab_in(folder, Environment(dict(os.environ), False), OwnCommands(fabfile.ns)) as ours:
+            for order in (one for one in ("qdevice", "ceph") if one in name):
+                ours.order(order)
+            yield Rehearsal(name, lab, ours)
+    finally:
+        lab.down()

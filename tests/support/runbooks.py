@@ -1,0 +1,35 @@
+"""Runbooks that a test writes, filled in for a cluster in memory."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from pvefleet.runbooks import grammar
+from pvefleet.runbooks.filled import Filled
+from pvefleet.runbooks.filling import fill, templates_for
+from pvefleet.runbooks.parameters import resolve
+from pvefleet.runbooks.runbook import Runbook
+from pvefleet.runbooks.values import cluster_values
+from tests.support.failover_world import FailoverWorld
+from tests.support.fleets import fleet_of
+
+FRONT = '+++\nwhen = "now"\ntouches = "nothing"\ntakes = "1 minute"\n{}+++\n# Title\n'
+"""Six lines, without further keys."""
+
+
+def written(body: str, front: str = "") -> Runbook:
+    return grammar.read(FRONT.format(front) + body, name="own", language="en", file="own.md")
+
+
+def with_a_dead_node() -> FailoverWorld:
+    """pve02 is dead; its guest 200 has a copy on pve03, 201 has none."""
+    world = FailoverWorld()
+    world.guest(200, {"pve03": 60})
+    world.guest(201, {})
+    return world
+
+
+def filled(runbook: Runbook, given: Mapping[str, str] | None = None, world: FailoverWorld | None = None) -> Filled:
+    world = world or with_a_dead_node()
+    values = cluster_values(world.failover(), fleet_of(world).entries)
+    return fill(runbook, resolve(runbook, templates_for(runbook, values, str), given or {}))

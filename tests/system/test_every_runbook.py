@@ -1,0 +1,88 @@
+"""Every runbook from a broken lab to a well one: by the tool, and on another lab by its printed page alone."""
+
+from __future__ import annotations
+
+import pytest
+
+from lab.client import Lab
+from lab.launch import free_block
+from lab.spec import LabSpec
+from tests.support.labs import end
+from tests.support.rehearsing import FIRST_BLOCK, SHIPPED, rehearsal
+from tests.system.conftest import Operator
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
+
+OF_THE_CLUSTER = (
+    *("lost-quorum", "lost-quorum-two-nodes", "lost-quorum-qdevice", "split-brain", "corosync-will-not-start"),
+    *("pmxcfs-hangs", "web-interface-down", "certificates", "change-corosync-addresses"),
+)
+OF_A_NODE = ("lost-node", "nodes-rebooted", "join-failed", "restore-node", "replace-node")
+PLANNED = ("rolling-reboot", "site-power", "upgrade-8-to-9", "ha-failover-test")
+CHOSEN = (
+    *PLANNED,
+    "change-corosync-addresses",
+    "restore-node",
+    "replace-node",
+    "guest-from-backup",
+    "encrypted-datasets",
+)
+"""No finding offers them."""
+AFTER_ANOTHER = {"ceph-dead-host": "lost-node"}
+
+
+def both_ways(name: str, folders: pytest.TempPathFactory) -> None:
+    with rehearsal(name, folders.mktemp("tool")) as one:
+        state = one.break_it()
+        if name not in CHOSEN:
+            first = [AFTER_ANOTHER[name], name] if name in AFTER_ANOTHER else [name]
+            assert one.fitting()[: len(first)] == first
+        by_the_tool = one.by_the_tool(state), one.picture()
+    with rehearsal(name, folders.mktemp("paper")) as other:
+        assert (other.by_paper(), other.picture()) == by_the_tool
+
+
+@pytest.mark.parametrize("name", OF_THE_CLUSTER)
+def test_for_the_cluster(name: str, tmp_path_factory: pytest.TempPathFactory) -> None:
+    both_ways(name, tmp_path_factory)
+
+
+@pytest.mark.parametrize("name", OF_A_NODE)
+def test_for_a_node(name: str, tmp_path_factory: pytest.TempPathFactory) -> None:
+    both_ways(name, tmp_path_factory)
+
+
+@pytest.mark.parametrize("name", [one for one in SHIPPED if one not in (*OF_THE_CLUSTER, *OF_A_NODE, *PLANNED)])
+def test_for_guests_and_storage(name: str, tmp_path_factory: pytest.TempPathFactory) -> None:
+    both_ways(name, tmp_path_factory)
+
+
+@pytest.mark.parametrize("name", PLANNED)
+def test_for_planned_work(name: str, tmp_path_factory: pytest.TempPathFactory) -> None:
+    both_ways(name, tmp_path_factory)
+
+
+def test_one_is_rehearsed_on_a_lab_like_the_cluster_and_the_drill_knows(
+    tmp_path_factory: pytest.TempPathFactory,
+) -> None:
+    end()
+    spec = LabSpec(names=("north", "east", "south"), cluster="office", links=1, block=free_block(FIRST_BLOCK))
+    lab = Lab.of(spec, tmp_path_factory.mktemp("office"), tied=True)
+    try:
+        operator = Operator(lab.hosts_toml)
+        assert operator.until().exit == 0
+        before = [(one["vmid"], one["node"], one["state"]) for one in operator.status().document["guests"]]
+
+        ran = operator.fab("runbook.rehearse", "lost-node", "--set", "node=south", "--json", seconds=900)
+
+        assert ran.exit == 0, ran.out + ran.err
+        assert (ran.document["cluster"], ran.document["settings"]) == ("office", ["node=south", "start=all"])
+        assert "start guest 105 on north" in ran.err
+        assert [(one["vmid"], one["node"], one["state"]) for one in operator.status().document["guests"]] == before
+        assert operator.runs() == []
+        drilled = operator.fab("runbook.drill", "--lost", "south", "--json").document["guests"]
+        (guest,) = (one for one in drilled if one["measured"])
+        assert (guest["vmid"], bool(guest["proven_at"])) == (105, True)
+        assert 0 < guest["recovery_seconds"] <= ran.document["seconds"] + 30
+    finally:
+        lab.down()

@@ -1,0 +1,96 @@
+"""Three runbooks as an operator meets them. test_every_runbook.py has all, also on paper."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from lab.client import Lab
+from lab.scenes import power_off, shell
+from tests.support.terminal import terminal
+from tests.system.conftest import CHANGE_SECONDS, ROOT, Operator, well
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
+
+
+@pytest.mark.story("runbook.run")
+def test_a_lost_node_by_two_people_and_as_the_drill_has_said(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+    power_off(lab, "pve03")
+    listed = operator.fab("runbook.list", "--json").document["runbooks"][0]
+    assert listed["command"] == "fab runbook.run lost-node --set node=pve03"
+    drill = operator.fab("runbook.drill", "--lost", "pve03", "--json")
+    assert (drill.exit, ("DRL-E-0001", "102") in drill.findings) == (5, True)
+    (foretold,) = (one for one in drill.document["guests"] if one["way"] == "failover")
+
+    # The first one has a terminal, and is killed while the run waits for the repair.
+    first = os.environ | {"PVEFLEET_HOSTS": str(operator.hosts), "PVEFLEET_STATE": str(tmp_path / "one")}
+    argv = [Path(sys.executable).with_name("fab"), *shlex.split(listed["command"])[1:], "--set", "start=all", "--yes"]
+    with (
+        terminal(200) as screen,
+        subprocess.Popen(
+            argv, cwd=ROOT, env=first | {"NO_COLOR": "1"}, stdin=screen.its, stdout=screen.its, stderr=screen.its
+        ) as running,
+    ):
+        try:
+            assert screen.has("Type 'pve03, lose ", seconds=90), screen.written
+            assert screen.has("other nodes (lab): "), screen.written
+            screen.type(screen.written.rpartition("Type '")[2].partition("'")[0] + "\n")
+            assert screen.has("Type 'done' once it is", seconds=90), screen.written
+        finally:
+            running.kill()
+
+    runs = {one["procedure"]: one["id"] for one in operator.runs(PVEFLEET_STATE=str(tmp_path / "two"))}
+    header = json.loads((tmp_path / "one/runs" / runs["guest.failover"] / "header").read_text())
+    (moved,) = json.loads(header["premise"])["going"]
+    assert [moved[key] for key in ("vmid", "target", "moment")] == [
+        foretold[key] for key in ("vmid", "target", "moment")
+    ]
+    assert "running" in shell(lab, foretold["target"], "pct status 105")
+
+    second = {"PVEFLEET_STATE": str(tmp_path / "two")}
+    paused = operator.fab("run.resume", runs["runbook.run"], "--yes", **second)
+    assert (paused.exit, paused.out.splitlines()[-1]) == (
+        20,
+        f"next: fab run.resume {runs['runbook.run']} --confirm '4 done'",
+    )
+    lab.start("pve03")
+    report = operator.change(tmp_path / "two", "run.resume", runs["runbook.run"], "--confirm", "4 done")
+
+    assert {one["phase"] for one in report["steps"]} == {"done"}
+    assert report["steps"][3]["why"].startswith("ticked off by ")
+    assert "running" in shell(lab, "pve03", "pct status 105")
+    timeline = operator.fab("run.report", report["id"], "--json", **second).document
+    assert [one["members"] for one in timeline["quorum"][0]["spells"]] == [2, 3]
+    shell(lab, "pve03", "pct start 102")
+    assert well(operator, lab)
+
+
+def mended_by(operator: Operator, name: str) -> list[str]:
+    """Follow the runbook that is offered first, and return what has become of each step."""
+    listed = operator.fab("runbook.list", "--json").document["runbooks"][0]
+    assert listed["name"] == name
+    ran = operator.fab(*shlex.split(listed["command"])[1:], "--yes", "--json", seconds=CHANGE_SECONDS)
+    assert ran.exit == 0, ran.err
+    return [one["phase"] for one in json.loads(ran.out.splitlines()[-1])["steps"]]
+
+
+@pytest.mark.story
+def test_a_web_interface_that_does_not_answer(operator: Operator, lab: Lab) -> None:
+    shell(lab, "pve02", "systemctl stop pveproxy")
+
+    assert mended_by(operator, "web-interface-down") == ["done", "skipped", "skipped", "done"]
+    shell(lab, "pve02", "systemctl is-active pveproxy")
+
+
+@pytest.mark.story
+def test_a_guest_that_is_locked(operator: Operator, lab: Lab) -> None:
+    shell(lab, "pve02", "sed -i '1i lock: backup' /etc/pve/local/qemu-server/104.conf")
+
+    assert mended_by(operator, "guest-locked") == ["done", "done", "skipped"]
+    assert "lock" not in shell(lab, "pve02", "qm config 104")
