@@ -39,7 +39,7 @@ def report(c, run=""):
     When each step waited at its gate, acted and ended, and what the nodes'
     corosync said of quorum meanwhile. Without a name: the newest run.
 
-      fab run.report 20261125-0213 --html >run.html
+      fab run.report 20261125-0213 --html > run.html
     """
     from pvefleet.app.timeline import report_run
 

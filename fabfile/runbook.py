@@ -52,8 +52,8 @@ def run(c, name, set, language="", plan=False, yes=False):
     """Follow a runbook, step by step.
 
     Each change shows its own plan and asks. A step for a person waits until it is
-    ticked off; without a terminal the run pauses there. fab run.resume goes on,
-    from any machine. --yes ticks nothing off, decides nothing, and types no text.
+    ticked off; without a terminal the run pauses there. run.resume goes on, from
+    any machine. --yes ticks nothing off, decides nothing, and types no text.
     Exit codes: 0 done, 3 refused, 20 paused or stopped, 21 a step has failed.
 
       fab runbook.run lost-node
@@ -73,7 +73,7 @@ def print_(c, name, set, language=""):
     As Markdown or as one page, with this cluster's names, addresses and native
     commands. One that is about a node comes once for each, unless one is set.
 
-      fab runbook.print lost-node --html >lost-node.html
+      fab runbook.print lost-node --html > lost-node.html
       fab runbook.print split-brain --language fr
     """
     from pvefleet.runbooks.command import paper
@@ -122,7 +122,7 @@ def drill(c, lost=""):
     Exit codes: 0 all are met, 4 one is missed, 5 by far, or a guest is lost.
 
       fab runbook.drill --lost pve02
-      fab runbook.drill --html >drill.html
+      fab runbook.drill --html > drill.html
     """
     from pvefleet.runbooks.drill_command import drill as judge
 

@@ -39,6 +39,8 @@ ORDERS: dict[str, Callable[..., object]] = {
     "start": scenes.power_on,
     "cut": lambda lab, node, link="": lab.cut(node, link=int(link) if link else None),
     "heal": lambda lab, node, link="": lab.heal(node, link=int(link) if link else None),
+    "partition": lambda lab, *nodes: lab.partition(nodes),
+    "join": Lab.join,
     "hang": Lab.hang,
     "settle": Lab.settle,
     "await-reset": scenes.await_reset,

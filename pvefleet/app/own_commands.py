@@ -55,7 +55,6 @@ class OwnCommands:
 
         from pvefleet.views.live_line import given_away
 
-        sys.stderr.flush()
         given_away()
         with subprocess.Popen(self._argv(words), env=self._variables(fleet), stdout=_STANDARD_ERROR) as child:
             # Ctrl-C is for it, too: it has a journal to write.

@@ -158,10 +158,10 @@ def view_of(report: Any) -> Callable[[Any, Any], None]:
     return view
 
 
-def page_of(report: Any) -> Callable[[Any], str]:
-    """Return the function that makes a page of *report*."""
-    page: Callable[[Any], str] = _object(PAGES[type(report).__name__])
-    return page
+def page_of(report: Any) -> Callable[[Any], str] | None:
+    """Return the function that makes a page of *report*; None for one that only says why there is nothing to show."""
+    place = PAGES.get(type(report).__name__)
+    return _object(place) if place else None
 
 
 def of_runbooks(name: str) -> Callable[..., Any]:

@@ -323,8 +323,8 @@ def _deliver(report: Any, fleet: Any, *, output: Output, lines: bool) -> IntEnum
     code: IntEnum = report.exit_code
     now = fleet.environment.timestamp()
     try:
-        if output is Output.HTML:
-            present_page(report, page_of)
+        if output is Output.HTML and (page := page_of(report)):
+            present_page(report, page)
         else:
             present(report, view_of, output=output, one_line=lines, cluster=fleet.cluster, taken_at=now)
     except Undelivered as error:

@@ -6,7 +6,6 @@ from pvefleet.app.change import site_of
 from pvefleet.app.runs import run_meant, shown_run
 from pvefleet.cluster.run import RunNoteReport
 from pvefleet.cluster.timeline import NodeQuorum, QuorumSpell, TimelineReport
-from pvefleet.core.errors import UsageError
 from pvefleet.engine.timeline import moment, spans
 from pvefleet.facts import quorum_history
 from pvefleet.fleet.fleet import Fleet
@@ -14,11 +13,11 @@ from pvefleet.fleet.fleet import Fleet
 _SECONDS = 15.0
 
 
-def report_run(fleet: Fleet, run: str) -> TimelineReport:
+def report_run(fleet: Fleet, run: str) -> TimelineReport | RunNoteReport:
     """Return the timeline of one run; of the newest where none is named."""
     known = run_meant(fleet, run)
     if isinstance(known, RunNoteReport):
-        raise UsageError(known.what, hint=f"not reached: {', '.join(known.missed)}" if known.missed else "")
+        return known
     report = shown_run(site_of(fleet), known)
     began = moment(known.header.started)
     ended = max([began, *(moment(one.at) for one in known.entries)])

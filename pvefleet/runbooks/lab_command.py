@@ -38,7 +38,8 @@ class RehearsalLab:
         """Have the lab do something; raise Refused where it cannot."""
         assert self.process.stdin is not None
         with suppress(BrokenPipeError):
-            print(json.dumps(words), file=self.process.stdin, flush=True)
+            self.process.stdin.write(f"{json.dumps(words)}\n")
+            self.process.stdin.flush()
         self.answered()
 
     def answered(self) -> None:

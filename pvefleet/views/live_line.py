@@ -55,6 +55,7 @@ def answered() -> None:
 
 def given_away() -> None:
     """Take note that another program has the terminal from now on."""
+    sys.stderr.flush()
     if there := _standard_error():
         there.before_write(b" ")
 

@@ -56,9 +56,9 @@ def present(
         present_aside(aside)
 
 
-def present_page(report: Any, pages: Callable[[Any], Callable[[Any], str]]) -> None:
+def present_page(report: Any, page: Callable[[Any], str]) -> None:
     """Print *report* as HTML, in ASCII: it is the same page whatever the terminal's encoding is."""
-    _write([pages(report)(cleaned(report)).encode("ascii", "xmlcharrefreplace").decode()], sys.stdout)
+    _write([page(cleaned(report)).encode("ascii", "xmlcharrefreplace").decode()], sys.stdout)
 
 
 def present_aside(text: str) -> None:

@@ -28,7 +28,7 @@ WITHOUT_ARGUMENTS = {
         ha.remove ha.remove-group ha.remove-rule ha.set ha.set-group ha.set-rule
         replication.apply replication.create replication.delete replication.disable replication.enable
         replication.explain-schedule replication.run replication.schedule replication.update
-        run.pause
+        run.pause runbook.print runbook.rehearse runbook.run runbook.show
         snapshot.apply snapshot.config snapshot.create snapshot.delete snapshot.prune snapshot.rollback snapshot.unlock
     """,
     2: """
@@ -37,7 +37,6 @@ WITHOUT_ARGUMENTS = {
         cluster.test-link cluster.wizard
         guest.failback guest.failover guest.migrate guest.salvage guest.switchover
         ha.what-if ha.wizard node.drain node.evidence node.prepare node.reboot node.shutdown node.ssh node.undrain
-        runbook.print runbook.rehearse runbook.run runbook.show
     """,
     3: """
         ha.arm ha.disarm cluster.qdevice-remove cluster.renew-certs cluster.restart-corosync cluster.set-totem

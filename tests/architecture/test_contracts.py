@@ -29,7 +29,7 @@ ROOMS = (
         "guests",
     ),
     *("replication", "snapshots", "corosync", "failover", "drain", "certificates", "status", "joining"),
-    *("agent", "wizards"),
+    *("agent", "wizards", "runbooks"),
 )
 PACKAGES = ("fabfile", "lab", "parsers", "pvefleet", *(f"pvefleet.{room}" for room in ROOMS))
 
@@ -69,6 +69,8 @@ FORBIDDEN = [
     ("pvefleet.status", "pvefleet.joining"),
     ("pvefleet.joining", "pvefleet.agent"),
     ("pvefleet.agent", "pvefleet.wizards"),
+    ("pvefleet.wizards", "pvefleet.runbooks"),
+    ("pvefleet.runbooks", "lab"),
     ("fabfile", "lab"),
     ("fabfile", "parsers"),
     ("fabfile", "pvefleet.fleet.ssh"),

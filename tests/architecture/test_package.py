@@ -63,7 +63,7 @@ def test_whoever_installs_it_gets_one_package(made: Path) -> None:
 
     assert {name.partition("/")[0] for name in names} == {"pvefleet", f"pvefleet-{made.name.split('-')[1]}.dist-info"}
     beside = {name.split("/")[2] for name in names if name.startswith("pvefleet/_beside/")}
-    assert beside == {"fabfile", "lab", "parsers", "schemas", "setup", "tests"}
+    assert beside == {"fabfile", "lab", "parsers", "runbooks", "schemas", "setup", "tests"}
     assert {name.split("/")[3] for name in names if name.startswith("pvefleet/_beside/tests/")} == {"acceptance"}
 
 

@@ -138,3 +138,10 @@ def test_it_prints_while_no_node_answers_and_runs_nothing(command: Command) -> N
     assert "by hosts.toml alone" in printed.out
     assert ran.exit == 3
     assert "nothing was changed: not seen whether pve01 has quorum" in " ".join(ran.err.split())
+
+
+@pytest.mark.parametrize("task", ["run.report", "runbook.drill", "cluster.status"])
+def test_a_page_says_so_while_no_node_answers(command: Command, task: str) -> None:
+    ran = command(task, "--html")
+
+    assert (ran.exit, "pve03" in ran.out, "Traceback" in ran.err) == (11, True, False)

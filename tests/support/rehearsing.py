@@ -26,6 +26,8 @@ FIRST_BLOCK = 61
 SHIPPED = sorted(path.stem for path in (Path(__file__).parents[2] / "runbooks").glob("*.md") if "." not in path.stem)
 WITH_HA = ("lost-node", "nodes-rebooted", "ha-failover-test", "rolling-reboot", "site-power", "upgrade-8-to-9")
 OF_TWO = ("lost-quorum-two-nodes", "lost-quorum-qdevice")
+EMPTY_NODES = ("rolling-reboot", "upgrade-8-to-9")
+"""With its snapshots the sample's machine 100 could not leave."""
 MAKE_THEIR_SUBJECT = ("guest-from-backup", "encrypted-datasets")
 """The backup and the guest that they are about are made when the lab is broken: they are printed after that."""
 
@@ -89,6 +91,8 @@ def rehearsal(name: str, folder: Path, **shape: Any) -> Iterator[Rehearsal]:
         with lab_in(folder, Environment(dict(os.environ), False), OwnCommands(fabfile.ns)) as ours:
             for order in (one for one in ("qdevice", "ceph") if one in name):
                 ours.order(order)
+            if name in EMPTY_NODES:
+                ours.order("shell", "pve01", "qm delsnapshot 100 pre-upgrade && qm delsnapshot 100 base")
             yield Rehearsal(name, lab, ours)
     finally:
         lab.down()

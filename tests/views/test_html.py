@@ -62,7 +62,7 @@ def of_run() -> str:
 
 
 def of_paper() -> str:
-    body = f"## {{{{ word }}}}\n{HOSTILE}\n```console\npve01# echo {{{{ word }}}}\n```\n"
+    body = f"## {{{{ word }}}}\n{HOSTILE.partition('![')[0]}\n```console\npve01# echo {{{{ word }}}}\n```\n"
     copy = filled(written(body, '[parameters.word]\nabout = "a"\n'), {"word": HOSTILE})
     return paper_page(PaperReport(HOSTILE, "", (NodeAddresses(HOSTILE, "", (), ""),), (copy,), ()))
 
@@ -74,6 +74,12 @@ def test_text_stays_text(made: Callable[[], str]) -> None:
     assert HOSTILE in page.text
     assert page.addresses == ["data:,"]
     assert not {"script", "img"} & set(page.tags)
+
+
+def test_a_picture_in_a_runbook_is_not_fetched() -> None:
+    copy = filled(written("## a\n![plan](https://x.invalid/plan.png)\n"))
+
+    assert "img" not in Page(paper_page(PaperReport("lab", "", (), (copy,), ()))).tags
 
 
 def test_the_map_has_every_link_between_every_two_nodes() -> None:
