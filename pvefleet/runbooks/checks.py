@@ -6,12 +6,16 @@ import shlex
 from collections.abc import Iterable, Sequence
 
 from pvefleet.core.finding import Finding
+from pvefleet.findings.links import LINK_FLAPPED, RETRANSMITS
 from pvefleet.runbooks.filled import Setting
 from pvefleet.runbooks.filling import is_for
 from pvefleet.runbooks.parameters import Resolved, resolve
 from pvefleet.runbooks.report import RunbookRow
 from pvefleet.runbooks.runbook import Runbook
 from pvefleet.runbooks.templates import Templates
+
+OF_THE_PAST = (LINK_FLAPPED, RETRANSMITS)
+"""What tells of the last hour, and not of this minute."""
 
 
 def fitting(runbook: Runbook, templates: Templates, findings: Sequence[Finding]) -> tuple[Finding, ...]:
@@ -22,7 +26,8 @@ def fitting(runbook: Runbook, templates: Templates, findings: Sequence[Finding])
 
 
 def row(runbook: Runbook, templates: Templates, findings: Sequence[Finding], *, own: bool) -> tuple[int, RunbookRow]:
-    """Return a runbook's row, behind its rank: the place of its first finding. Those are the worst first."""
+    """Return a runbook's row, behind its rank: the place of its first finding, the worst first, the past last."""
+    findings = sorted(findings, key=lambda one: one.code in OF_THE_PAST)
     fits = fitting(runbook, templates, findings)
     command = run_line(runbook, resolve(runbook, templates, {}, findings)) if fits else ""
     messages = tuple(one.message for one in fits)

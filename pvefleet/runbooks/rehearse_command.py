@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import shlex
 import tempfile
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import product
 from pathlib import Path
 
 from pvefleet.app.change import ChangeOptions, site_of
@@ -18,9 +20,10 @@ from pvefleet.engine.copies import KnownRun
 from pvefleet.engine.site import Site
 from pvefleet.engine.timeline import moment
 from pvefleet.findings.ha import GROUPS_NOT_MIGRATED
-from pvefleet.findings.links import LINK_FLAPPED, RETRANSMITS
+from pvefleet.findings.replication import REPLICATION_FAILED, REPLICATION_KEEPS_FAILING
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks import proofs_command
+from pvefleet.runbooks.checks import OF_THE_PAST
 from pvefleet.runbooks.command import looked_at
 from pvefleet.runbooks.drill import Proof
 from pvefleet.runbooks.filling import is_for
@@ -35,7 +38,8 @@ from pvefleet.views.present import present_aside
 
 _SETTLES = 90.0
 _PAUSE = 2.0
-_NO_FAULTS = (LINK_FLAPPED, RETRANSMITS, GROUPS_NOT_MIGRATED)
+_FAILED_JOBS = (REPLICATION_KEEPS_FAILING, REPLICATION_FAILED)
+_NO_FAULTS = (*OF_THE_PAST, GROUPS_NOT_MIGRATED)
 """What tells of the last hour, which the lab was broken in; and what only a genuine HA manager does."""
 
 
@@ -92,6 +96,9 @@ def faults(lab: RehearsalLab, counts: Callable[[Finding], bool]) -> tuple[Findin
     end = lab.environment.monotonic() + _SETTLES
     with lab.fleet() as fleet:
         while (found := tuple(filter(counts, checked(fleet)[1].findings))) and lab.environment.monotonic() < end:
+            # A job that has met a node that was away is tried again by itself, but only after five minutes.
+            for job, node in product([one.subject for one in found if one.code in _FAILED_JOBS], fleet.entries):
+                lab.order("shell", node.pve_name, shlex.join(("pvesr", "run", "--id", job)) + " || true")
             lab.environment.pause(_PAUSE)
     return found
 

@@ -54,6 +54,17 @@ def test_lost_quorum_has_one_for_each_kind_of_cluster() -> None:
     assert offered(without(with_device, "pve02")) == ["fab runbook.run lost-quorum-qdevice"]
 
 
+def test_a_storage_that_is_not_online() -> None:
+    world = inhabited()
+    world["pve01"].overrides["room-storages"] = (
+        0,
+        "Name Type Status Total Used Available %\nnas nfs inactive 0 0 0 0.00%\n",
+        "",
+    )
+
+    assert offered(world) == ["fab runbook.run storage-hangs --set storage=nas"]
+
+
 def test_the_native_commands_move_what_the_failover_would() -> None:
     steps = show(fleet_of(with_a_dead_node()), "lost-node", settings=(), language="en").runbook.steps
 

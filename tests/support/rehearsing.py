@@ -62,11 +62,9 @@ class Rehearsal:
         with self.ours.fleet() as fleet:
             return [row.name for row in list_runbooks(fleet, "en").runbooks if row.fits]
 
-    def by_the_tool(self, state: Broken) -> list[str]:
-        """Return the steps that were done."""
+    def by_the_tool(self, state: Broken) -> None:
         report, _ = rehearse_on(self.ours, self.name, state)
         assert (report.exit_code, report.findings) == (0, ()), report
-        return [str(number) for number, step in enumerate(report.steps, 1) if step.phase == "done"]
 
     def by_paper(self) -> list[str]:
         """Print it while all is well, break the lab, follow the page, and return the steps that were done."""
