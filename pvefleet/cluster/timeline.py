@@ -37,13 +37,13 @@ class QuorumSpell:
 
     Attributes:
         since: seconds since the run's beginning, by the node's clock; 0 for what was so before.
-        quorate: None while corosync did not run.
-        members: how many it counted, itself among them.
+        quorate: None while corosync did not run, or is not known to have.
+        members: how many it counted, itself among them; None after the last word of one that has gone without an end.
     """
 
     since: int
     quorate: bool | None
-    members: int
+    members: int | None
 
 
 @dataclass(frozen=True, slots=True)

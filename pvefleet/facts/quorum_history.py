@@ -17,13 +17,14 @@ def command(until: int) -> tuple[str, ...]:
     return (*journal, "--until", f"@{until}", "-g", _SAID, "-r", "-n", str(_MOST))
 
 
-def changes(text: str) -> Iterator[tuple[int, bool | None, int]]:
+def changes(text: str) -> Iterator[tuple[int, bool | None, int | None]]:
     """Yield each change, the oldest first: when, whether it had quorum then, and the number of members.
 
-    None stands for a corosync that has ended. Nothing is yielded before the journal says how things stand.
+    No quorum either way stands for a corosync that has ended; no members for one that has gone without a word, some
+    time after its last one, as with its node's power. Nothing is yielded before the journal says how things stand.
     """
     quorate: bool | None = None
-    members = 0
+    members = last = 0
     for line in filter(None, map(_LINE.match, reversed(text.splitlines()))):
         at, said = int(line[1]), line[2]
         if "exiting" in said:
@@ -31,10 +32,13 @@ def changes(text: str) -> Iterator[tuple[int, bool | None, int]]:
             yield at, quorate, members
             continue
         if "starting up" in said:
+            if quorate is not None:
+                yield min(last + 1, at), None, None
             quorate, members = False, 1
         elif "primary component" in said:
             quorate = "non-primary" not in said
         elif counted := _MEMBERS.search(said):
             members = int(counted[1])
+        last = at
         if quorate is not None:
             yield at, quorate, members

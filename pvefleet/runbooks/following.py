@@ -32,10 +32,15 @@ class Outcome:
 
 @dataclass(frozen=True, slots=True)
 class Unmet:
-    """A condition that does not hold, or was not *seen* to; and how that is said."""
+    """A condition in its *words* that does not hold; or why it was *unseen* whether it does."""
 
-    why: str
-    seen: bool
+    words: str
+    unseen: str = ""
+
+    @property
+    def why(self) -> str:
+        """How that is said."""
+        return f"not seen whether {self.words}: {self.unseen}" if self.unseen else f"it is not so that {self.words}"
 
 
 class Surroundings(Protocol):
@@ -120,8 +125,9 @@ class Follower:
         """Return why a step is left out. What was not seen is no reason for that, nor for taking it."""
         if step.follows and self._last.get(step.follows) != Phase.DONE:
             return Outcome(SKIPPED, f"as step {step.follows} was")
-        unmet = self.around.unmet(step, step.when, 0.0)
-        return Outcome(SKIPPED if unmet.seen else Phase.REFUSED, unmet.why) if unmet else None
+        if (unmet := self.around.unmet(step, step.when, 0.0)) is None:
+            return None
+        return Outcome(Phase.REFUSED, unmet.why) if unmet.unseen else Outcome(SKIPPED, f"only if {unmet.words}")
 
     def _asked(self, step: FilledStep) -> Outcome | None:
         answer = {f"{step.id} yes": True, f"{step.id} no": False}.get(self.confirm)

@@ -42,9 +42,9 @@ def first_unmet(site: Site, conditions: Sequence[Condition], heard: set[str] | N
             result = node.run(("/bin/sh", "-c", LANGUAGE + one.test.line), timeout=_TEST_SECONDS)
             if result.exit >= _NO_ANSWER:
                 why = failure_words.last_words(result.error_text.splitlines()) or f"exit {result.exit}"
-                return Unmet(f"not seen whether {plain(one.words)}: {why}", seen=False)
+                return Unmet(plain(one.words), why)
             if result.exit:
-                return Unmet(f"it is not so that {plain(one.words)}", seen=True)
+                return Unmet(plain(one.words))
         return None
 
     nodes = [site.nodes[name] for name in dict.fromkeys(one.test.node for one in conditions)]
@@ -52,12 +52,12 @@ def first_unmet(site: Site, conditions: Sequence[Condition], heard: set[str] | N
     for outcome in site.on_nodes(test, nodes, _TEST_SECONDS * len(conditions)) if nodes else ():
         if outcome.error:
             words = next(plain(one.words) for one in conditions if one.test.node == outcome.node)
-            found.append(Unmet(f"not seen whether {words}: {outcome.error.message}", seen=False))
+            found.append(Unmet(words, outcome.error.message))
         else:
             found += [outcome.value] if outcome.value else []
             if heard is not None:
                 heard.add(outcome.node)
-    return min(found, key=lambda one: not one.seen, default=None)
+    return min(found, key=lambda one: bool(one.unseen), default=None)
 
 
 @dataclass
@@ -102,8 +102,8 @@ class AtWork:
         time, told, heard = self.fleet.environment, "", set[str]()
         end = time.monotonic() + seconds
         while (found := first_unmet(self.logbook.site, conditions, heard)) and time.monotonic() < end:
-            if told != (told := found.why):
-                self.tell("waiting", step, why=found.why, left=end - time.monotonic())
+            if told != (told := found.why if found.unseen else f"until {found.words}"):
+                self.tell("waiting", step, why=told, left=end - time.monotonic())
             time.pause(max(_PAUSE, self.fleet.policy.poll_seconds))
         self.logbook.silent -= heard
         return found

@@ -34,11 +34,17 @@ def print_timeline(report: TimelineReport, console: Console) -> None:
     times = [Column(name, right=True) for name in ("AT", "GATE", "TOOK")]
     print_rows([*times, Column("RESULT"), Column("STEP")], rows, console)
     for node in report.quorum:
-        said = [Text(f"from {duration(one.since)} {_words(one)}", _QUORUM[one.quorate][1]) for one in node.spells]
+        said = [Text(f"from {duration(one.since)} {_words(one)}", _style(one)) for one in node.spells]
         print_led(f"{node.node}: ", "title", Text("; ").join(said) or Text("quorum was not seen", "unseen"), console)
 
 
+def _style(spell: QuorumSpell) -> str:
+    return "unseen" if spell.members is None else _QUORUM[spell.quorate][1]
+
+
 def _words(spell: QuorumSpell) -> str:
+    if spell.members is None:
+        return "not seen"
     word = _QUORUM[spell.quorate][0]
     return f"{word}, {count(spell.members, 'member')}" if spell.members else word
 
@@ -50,7 +56,7 @@ def timeline_page(report: TimelineReport) -> str:
     whole = max(1, report.seconds)
     quorum = {
         node.node: [
-            (min(one.since, whole), min(after.since, whole) if after else whole, _QUORUM[one.quorate][1], _words(one))
+            (min(one.since, whole), min(after.since, whole) if after else whole, _style(one), _words(one))
             for one, after in zip_longest(node.spells, node.spells[1:])
         ]
         for node in report.quorum

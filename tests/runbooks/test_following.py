@@ -61,7 +61,7 @@ class Room:
 
     def unmet(self, step: FilledStep, conditions: Sequence[Condition], seconds: float) -> Unmet | None:
         lacking = (one.words for one in conditions if one.words not in self.facts)
-        return next((Unmet(one, seen=f"?{one}" not in self.facts) for one in lacking), None)
+        return next((Unmet(one, "no answer" if f"?{one}" in self.facts else "") for one in lacking), None)
 
     def decide(self, question: str) -> bool | None:
         return self.answer

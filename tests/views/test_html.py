@@ -110,5 +110,16 @@ def test_a_timeline_has_each_attempt_with_its_gate() -> None:
     ]
 
 
-def test_a_journal_that_says_nothing_shows_no_quorum_either_way() -> None:
+def test_a_node_that_has_lost_its_power_is_not_shown_with_quorum() -> None:
+    whole = ("This node is within the primary component", "[QUORUM] Members[3]: 1 2 3")
+    said = [(50, whole), (110, ["starting up"]), (112, whole), (120, ["exiting normally"]), (125, ["starting up"])]
+    journal = "\n".join(reversed([f"{at}.1 pve03 corosync[1]: {line}" for at, lines in said for line in lines]))
+
+    assert [(one.since, one.quorate, one.members) for one in spells(journal, 100)] == [
+        (0, None, None),
+        (10, False, 1),
+        (12, True, 3),
+        (20, None, 0),
+        (25, False, 1),
+    ]
     assert spells("", 0) == ()
