@@ -27,6 +27,8 @@ _TEXTS, _CODES = ("when", "touches", "takes", "for", "next"), ("fits", "unless")
 
 def read(text: str, *, name: str, language: str, file: str) -> Runbook:
     """Return the runbook that *text* is; raise RunbookError where it is none."""
+    # Keyboards slip it in behind # and |, and a step, a condition or a command would be another without a word.
+    text = text.replace("\N{NO-BREAK SPACE}", " ")
     front = _FRONT.match(text)
     if front is None:
         raise RunbookError(file, 1, "it begins with its front matter, between two lines of +++")

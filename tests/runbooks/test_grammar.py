@@ -118,6 +118,12 @@ def test_steps_that_this_cluster_does_not_need_are_left_out_with_those_that_foll
     ]
 
 
+def test_a_space_that_does_not_break_is_a_space() -> None:
+    body = "## a\n## b\n- before: quorum(through)\n"
+
+    assert written(body.replace(" ", "\N{NO-BREAK SPACE}")) == written(body)
+
+
 def test_steps_are_repeated_together() -> None:
     body = "## a {{ one }}\n- each: one in nodes[:2]\n## b {{ one }}\n- each: one in nodes[:2]\n## c\n"
 
