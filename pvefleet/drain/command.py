@@ -67,8 +67,11 @@ def undrained(known: Iterable[KnownRun], node: str) -> Undrain:
         about = node in (options.get("node"), *options.get("nodes", ()))
         if not about or run.header.procedure not in (*_EMPTY, *_GIVE_BACK):
             continue
-        if whole and run.header.procedure in _GIVE_BACK:
+        if whole and run.header.procedure == Undrain.name:
             break
+        if whole and run.header.procedure == Reboot.name:
+            # It has given back what it has moved itself, and nothing of a drain before it.
+            continue
         for premise in _emptied(run):
             if premise.node == node:
                 away = {migration.vmid: migration.target for migration in premise.migrations} | away

@@ -224,3 +224,14 @@ def test_after_a_reboot_that_went_well_nothing_is_left_to_bring_back(stage: Drai
     assert run(stage, Reboot(("pve02",))).state is RunState.DONE
 
     assert undrained(copies.look(stage.process("later").site()).runs, "pve02") == Undrain("pve02")
+
+
+def test_a_reboot_between_drain_and_undrain_forgets_no_guest(stage: DrainStage) -> None:
+    assert run(stage, Drain("pve02")).state is RunState.DONE
+    assert run(stage, Reboot(("pve02",)), 2).state is RunState.DONE
+
+    back = undrained(copies.look(stage.process("later").site()).runs, "pve02")
+
+    assert run(stage, back, 3).state is RunState.DONE
+    stage.pass_time(60)
+    assert running(stage) == HOME
