@@ -20,6 +20,8 @@ pkill -f '^/usr/bin/lxc-start'
 systemctl stop pve-ha-lrm pve-ha-crm pvescheduler pve-guests corosync-qdevice corosync pve-cluster
 rm -rf /var/lib/pve-cluster/* /var/lib/pve-cluster/.installed /var/lib/corosync/* /var/lib/pvefleet \
   /etc/corosync/corosync.conf /etc/corosync/authkey /etc/corosync/qdevice/net/nssdb /var/lib/pve-manager/*.json
+# A unit that was still booting may have started it again meanwhile.
+systemctl stop corosync
 [ "$1" = pool ] || zfs list -H -o name -d 1 rpool/data | grep '^rpool/data/' | xargs -rn1 zfs destroy -r
 set -e
 systemctl start pve-cluster

@@ -25,6 +25,8 @@ from pvefleet.ha.guest_steps import release
 Order = tuple[str, ...]
 """What the lab is told: ``("shell", NODE, TEXT)``, ``("kill", NODE)`` and so on."""
 
+TOKEN = 3000
+"""Milliseconds, as on a genuine cluster: with the lab's own a busy machine makes nodes lose each other."""
 _LINKS = 2
 _DISK = re.compile(r"(?:ide|sata|scsi|virtio|mp)[0-9]+|rootfs")
 _KEPT = ("onboot", "startup")
@@ -75,7 +77,7 @@ def twin(facts: ClusterFacts) -> Twin:
     spec = {"nodes": len(own), "names": list(own.values()), "cluster": facts.cluster, "links": min(links, _LINKS)}
     unlike = [*_ALWAYS, *([f"it has {_LINKS} of the {links} links"] if links > _LINKS else [])]
     unlike += ["each node has one vote"] if any(one.votes != 1 for one in record.conf.nodes) else []
-    return Twin(spec | {"pve": pve, "guests": 0}, tuple(orders), tuple(unlike))
+    return Twin(spec | {"pve": pve, "guests": 0, "token": TOKEN}, tuple(orders), tuple(unlike))
 
 
 def _section(head: str, options: Mapping[str, object]) -> str:

@@ -199,7 +199,7 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
     def failover(guest: Guest) -> Relocated | None:
         return going(guest.node).get(guest.vmid)
 
-    fates = cache(partial(ha_fates, facts))
+    fates = cache(partial(ha_fates, facts, drained=True))
 
     def by_ha(guest: Guest) -> str:
         fate = fates(guest.node).get(guest.vmid)

@@ -19,6 +19,7 @@ from pvefleet.runbooks.command import list_runbooks, looked_at, paper
 from pvefleet.runbooks.lab_command import RehearsalLab, lab_in
 from pvefleet.runbooks.paper_view import paper as printed
 from pvefleet.runbooks.rehearse_command import Broken, broken, faults, is_new, rehearse_on
+from pvefleet.runbooks.twin import TOKEN
 from tests.support.labs import end
 from tests.support.paper import follow
 
@@ -84,7 +85,7 @@ class Rehearsal:
 def rehearsal(name: str, folder: Path, **shape: Any) -> Iterator[Rehearsal]:
     end()
     usual = {"ha": name in WITH_HA, "nodes": 2 if name in OF_TWO else 3, "pve": "8" if "8-to-9" in name else "9.2"}
-    lab = Lab.of(LabSpec(**(usual | shape), block=free_block(FIRST_BLOCK), haste=2.5), folder, tied=True)
+    lab = Lab.of(LabSpec(**(usual | shape), block=free_block(FIRST_BLOCK), haste=2.5, token=TOKEN), folder, tied=True)
     try:
         with lab_in(folder, Environment(dict(os.environ), False), OwnCommands(fabfile.ns)) as ours:
             for order in (one for one in ("qdevice", "ceph") if one in name):
