@@ -18,7 +18,7 @@ from pvefleet.runbooks.parameters import Resolved, read_settings, resolve
 from pvefleet.runbooks.report import NodeAddresses, PaperReport, RunbookListReport, RunbookReport
 from pvefleet.runbooks.runbook import ParameterKind, Runbook
 from pvefleet.runbooks.templates import Templates
-from pvefleet.runbooks.values import cluster_values
+from pvefleet.runbooks.values import cluster_values, pools_unread
 from pvefleet.status.check_command import checked
 from pvefleet.views.translation import _, translator
 from pvefleet.wizards.command import spoken
@@ -61,8 +61,12 @@ class Look:
         say, unread = translator(self.runbook.language), [one.name for one in self.facts.nodes if not one.read]
         if not self.facts.seen:
             return (say(_("No node was read: this is by hosts.toml alone, and names no guest.")),)
-        said = say(_("Not read: {nodes}. Which guests ran there is not known."))
-        return (said.format(nodes=", ".join(unread)),) if unread else ()
+        pools = [name for name in pools_unread(self.facts) if name not in unread]
+        said = (
+            (unread, say(_("Not read: {nodes}. Which guests ran there is not known."))),
+            (pools, say(_("Pools not read: {nodes}. Copies there are taken for granted where a job leads there."))),
+        )
+        return tuple(text.format(nodes=", ".join(nodes)) for nodes, text in said if nodes)
 
     def report(self, resolved: Resolved) -> RunbookReport:
         """Return it filled in."""

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_view import ha_view
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.node_health import unanswered
 from pvefleet.cluster.reach import unread_nodes
 from pvefleet.cluster.report_fields import common
 from pvefleet.cluster.timers import cluster_timers
@@ -20,6 +21,7 @@ from pvefleet.failover.decision import NotMoved, Relocated
 from pvefleet.failover.takeover import speaking
 from pvefleet.findings import drill as kinds
 from pvefleet.findings.ha import REST_WITHOUT_QUORUM
+from pvefleet.findings.output import SOURCE_NOT_KEPT
 from pvefleet.guests.copies import copy_of
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_needs import Needs, needs
@@ -30,6 +32,7 @@ from pvefleet.ha.what_if_report import GuestFate
 from pvefleet.runbooks.backups import newest_backups
 from pvefleet.runbooks.drill_report import DrillReport, GuestDrill, Way
 from pvefleet.runbooks.ha_fates import ha_fates
+from pvefleet.runbooks.values import pools_unread
 
 READS = (
     *(Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION, Section.HA),
@@ -62,7 +65,7 @@ class Objectives:
 
 def drill(facts: ClusterFacts, lost: str, objectives: Objectives, proofs: Mapping[int, Proof]) -> DrillReport:
     """Return it for the guests of the node *lost*; where that is empty, for all, each with its own node lost."""
-    findings = [*unread_nodes(facts, membership(facts)), *_backups_unread(facts)]
+    findings = [*unread_nodes(facts, membership(facts)), *_unread(facts)]
     every = [one for one in guest_inventory(facts).guests if one.outside is None and not _is_template(one)]
     rows: list[GuestDrill] = []
     for node in [lost] if lost else sorted({one.node for one in every}):
@@ -71,7 +74,10 @@ def drill(facts: ClusterFacts, lost: str, objectives: Objectives, proofs: Mappin
         theirs = _of_node(facts, node, [one for one in every if one.node == node])
         rows += [_proven(one, proofs.get(one.vmid)) for one in theirs]
     others = [node.name for node in facts.nodes]
-    findings += [one for row in rows for one in _missed(row, objectives, others)]
+    # What a file does not hold is told once, and is nothing that would stop a guest.
+    lacks = any(one.code == SOURCE_NOT_KEPT for one in findings)
+    judged = [row for row in rows if not (lacks and row.way is Way.UNKNOWN)]
+    findings += [one for row in judged for one in _missed(row, objectives, others)]
     return DrillReport(
         **common(facts, findings), lost=lost, rpo_seconds=objectives.rpo, rto_seconds=objectives.rto, guests=tuple(rows)
     )
@@ -81,12 +87,17 @@ def _is_template(guest: Guest) -> bool:
     return guest.conf is not None and guest.conf.get("template") == "1"
 
 
-def _backups_unread(facts: ClusterFacts) -> Iterator[Finding]:
-    for node in (one for one in facts.seen if one.backups):
-        seen = node.backups.value if node.backups else None
-        if seen is None or seen.unread:
-            what = f"storage {', '.join(seen.unread)}" if seen else "its storages"
-            yield kinds.BACKUPS_UNREAD.finding(node.name, f"{node.name} could not list the backups on {what}")
+def _unread(facts: ClusterFacts) -> Iterator[Finding]:
+    for node in facts.seen:
+        yield from unanswered(node, (node.zfs.datasets, node.zfs.snapshots) if node.zfs else ())
+        yield from unanswered(node, (node.backups,) if node.backups else ())
+        if node.backups and node.backups.value and (silent := ", ".join(node.backups.value.unread)):
+            yield kinds.BACKUPS_UNREAD.finding(node.name, f"{node.name} could not list the backups on storage {silent}")
+
+
+def _all_backups_seen(facts: ClusterFacts, without: str) -> bool:
+    others = (one.backups for one in facts.nodes if one.name != without)
+    return all(seen and seen.value and not seen.value.unread for seen in others)
 
 
 def _of_node(facts: ClusterFacts, node: str, guests: Sequence[Guest]) -> Iterator[GuestDrill]:
@@ -113,6 +124,8 @@ def _of_node(facts: ClusterFacts, node: str, guests: Sequence[Guest]) -> Iterato
             seconds = _AROUND_A_RESTORE + round(backup.size / _RESTORED)
             row = GuestDrill(guest.vmid, row.name, node, Way.BACKUP, there, backup.taken, backup=backup.volid)
             row = replace(row, recovery_seconds=seconds)
+        elif row.way is Way.NONE and not _all_backups_seen(facts, node):
+            row = replace(row, way=Way.UNKNOWN, obstacles=(*row.obstacles, "not all backups were read"))
         there_is = row.way not in (Way.NONE, Way.UNKNOWN)
         yield replace(row, age_seconds=now - (row.moment or now)) if there_is else row
 
@@ -146,8 +159,8 @@ def _held(facts: ClusterFacts, row: GuestDrill, wants: Needs, stays: NotMoved, f
     whole = sorted((copy.moment or 0, name) for copy, name in copies if not copy.lacks)
     if wants.bound or (wants.disks and not whole):
         # A node that was not read may have a copy.
-        unseen = not wants.bound and any(not one.read and one.name != row.node for one in facts.nodes)
-        lacks = wants.bound[:1] or ("no other node that was read has a copy",)
+        unseen = not wants.bound and bool(set(pools_unread(facts)) - {row.node})
+        lacks = wants.bound[:1] or ("not all pools were read" if unseen else "no other node has a copy",)
         return replace(row, way=Way.UNKNOWN if unseen else Way.NONE, obstacles=lacks)
     moment, target = whole[-1] if whole else (None, "")
     return replace(row, way=Way.HA if fate else Way.FAILOVER, target=target, moment=moment, obstacles=tuple(why))

@@ -91,7 +91,7 @@ class GuestValue:
     backup: str = ""
     backup_node: str = ""
     jobs: list[JobValue] = field(default_factory=list)
-    _failover: Callable[[], Relocated | None] = lambda: None
+    _failover: Callable[[], str] = str
     _by_ha: Callable[[], str] = str
 
     def __str__(self) -> str:
@@ -120,8 +120,7 @@ class GuestValue:
     @property
     def target(self) -> NodeValue | None:
         """Where ``guest.failover`` would have it; None where that would leave it."""
-        going = self._failover()
-        return next((one for one in self.node.others if going and one.name == going.target), None)
+        return next((one for one in self.node.others if one.name == self._failover()), None)
 
     @property
     def refuge(self) -> NodeValue:
@@ -142,6 +141,13 @@ class JobValue:
 
     def __str__(self) -> str:
         return self.id
+
+
+def pools_unread(facts: ClusterFacts) -> tuple[str, ...]:
+    """Return the nodes of which nobody knows what copies they have."""
+    return tuple(
+        one.name for one in facts.nodes if not one.zfs or one.zfs.datasets.problem or one.zfs.snapshots.problem
+    )
 
 
 def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[str, object]:
@@ -196,8 +202,13 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
     def going(node: str) -> Mapping[int, Relocated]:
         return {one.vmid: one for one in decide(facts, Wish(node), supposed=True).going}
 
-    def failover(guest: Guest) -> Relocated | None:
-        return going(guest.node).get(guest.vmid)
+    def failover(guest: Guest) -> str:
+        if moved := going(guest.node).get(guest.vmid):
+            return moved.target
+        # A black box has no pools: then the jobs say where a copy should be.
+        value, unread = found[guest.vmid], pools_unread(facts)
+        likely = (job.target for job in value.jobs if job.enabled and not value.ha)
+        return next((one.name for one in likely if one.answers and one.name in unread), "")
 
     fates = cache(partial(ha_fates, facts, drained=True))
 
@@ -207,7 +218,7 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
 
     resources = ha_view(facts, membership(facts)).resources or {}
     storages, backups = view(facts).storages or {}, newest_backups(facts)
-    found = {}
+    found: dict[int, GuestValue] = {}
     for guest in (one for one in guest_inventory(facts).guests if one.node in nodes and one.outside is None):
         resource, conf = resources.get(sid(guest)), guest.conf
         value = GuestValue(

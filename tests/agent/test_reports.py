@@ -121,6 +121,7 @@ def command(tmp_path_factory: pytest.TempPathFactory) -> Command:
 
 
 WORDS = {"snapshot.config": ("100", "base"), "ha.what-if": ("--lost", "pve02")}
+WORDS |= dict.fromkeys(("runbook.show", "runbook.print"), ("lost-node",))
 
 
 @pytest.mark.parametrize("task", [name for name in ns.task_names if ns[name].reads and name != "cluster.logs"])

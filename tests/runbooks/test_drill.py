@@ -82,6 +82,16 @@ def test_a_storage_that_does_not_answer_is_told() -> None:
     assert ("DRL-W-0006", "pve01") in missed(drilled(has_backups(with_a_dead_node(), "pve01", "unread pbs\n")))
 
 
+@pytest.mark.parametrize("source", ["backups", "zfs-snapshots"])
+def test_no_guest_is_called_lost_for_what_was_not_read(source: str) -> None:
+    world = with_a_dead_node()
+    world["pve01"].overrides[source] = (124, "", "")
+
+    report = drilled(world)
+
+    assert (report.guests[1].way, missed(report)) == (Way.UNKNOWN, {("DRL-W-0004", "201")})
+
+
 def test_a_copy_that_could_not_start_is_hindered() -> None:
     world = FailoverWorld()
     world.guest(200, {"pve03": 60}, "net0: virtio=BC:24:11:00:00:01,bridge=vmbr9\n")

@@ -156,3 +156,12 @@ def test_a_page_says_so_while_no_node_answers(command: Command, task: str) -> No
     ran = command(task, "--html")
 
     assert (ran.exit, "pve03" in ran.out, "Traceback" in ran.err) == (11, True, False)
+
+
+def test_a_page_from_a_black_box_goes_by_the_jobs_and_says_so(command: Command) -> None:
+    box = Path(__file__).parents[1] / "fixtures/offline/v1/blackbox.zip"
+
+    page = command("runbook.print", "lost-node", "--set", "node=pve03", "--offline", str(box)).out
+
+    assert "pve01# mv -n /etc/pve/nodes/pve03/lxc/105.conf /etc/pve/nodes/pve01/lxc/105.conf" in page
+    assert "Pools not read: pve01, pve02, pve03." in page
