@@ -32,7 +32,7 @@ from pvefleet.ha.what_if_report import GuestFate
 from pvefleet.runbooks.backups import newest_backups
 from pvefleet.runbooks.drill_report import DrillReport, GuestDrill, Way
 from pvefleet.runbooks.ha_fates import ha_fates
-from pvefleet.runbooks.values import pools_unread
+from pvefleet.runbooks.values import pool_failures, pools_unread
 
 READS = (
     *(Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION, Section.HA),
@@ -89,7 +89,7 @@ def _is_template(guest: Guest) -> bool:
 
 def _unread(facts: ClusterFacts) -> Iterator[Finding]:
     for node in facts.seen:
-        yield from unanswered(node, (node.zfs.datasets, node.zfs.snapshots) if node.zfs else ())
+        yield from unanswered(node, pool_failures(node))
         yield from unanswered(node, (node.backups,) if node.backups else ())
         if node.backups and node.backups.value and (silent := ", ".join(node.backups.value.unread)):
             yield kinds.BACKUPS_UNREAD.finding(node.name, f"{node.name} could not list the backups on storage {silent}")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache, partial
+from typing import Any
 
 from pvefleet.cluster import ceph_health
 from pvefleet.cluster.guest_inventory import Guest
@@ -13,7 +14,8 @@ from pvefleet.cluster.membership import conf_of_record, membership
 from pvefleet.cluster.report_fields import cluster_name
 from pvefleet.cluster.status import GuestState
 from pvefleet.core.inventory import NodeEntry
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.failover.checks import Wish, decide, sid
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests.guest_inventory import guest_inventory
@@ -143,11 +145,15 @@ class JobValue:
         return self.id
 
 
+def pool_failures(node: NodeFacts) -> tuple[Seen[Any], ...]:
+    """Return what was not read of a node's pools. One without ZFS is known to have no copy."""
+    asked = (node.zfs.datasets, node.zfs.snapshots) if node.zfs else ()
+    return tuple(one for one in asked if one.problem and one.problem.kind is not ProblemKind.ABSENT)
+
+
 def pools_unread(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the nodes of which nobody knows what copies they have."""
-    return tuple(
-        one.name for one in facts.nodes if not one.zfs or one.zfs.datasets.problem or one.zfs.snapshots.problem
-    )
+    return tuple(one.name for one in facts.nodes if not one.zfs or pool_failures(one))
 
 
 def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[str, object]:

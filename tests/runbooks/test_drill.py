@@ -92,6 +92,14 @@ def test_no_guest_is_called_lost_for_what_was_not_read(source: str) -> None:
     assert (report.guests[1].way, missed(report)) == (Way.UNKNOWN, {("DRL-W-0004", "201")})
 
 
+def test_a_node_without_zfs_is_known_to_have_no_copy() -> None:
+    world = with_a_dead_node()
+    usual = drilled(world).findings
+    world["pve01"].overrides |= dict.fromkeys(("zfs-datasets", "zfs-snapshots"), (127, "", "zfs: not found"))
+
+    assert drilled(world).findings == usual
+
+
 def test_a_copy_that_could_not_start_is_hindered() -> None:
     world = FailoverWorld()
     world.guest(200, {"pve03": 60}, "net0: virtio=BC:24:11:00:00:01,bridge=vmbr9\n")
