@@ -12,7 +12,8 @@ from collections.abc import Generator, Iterator
 from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
 
 # What they find has to be seen where they fail.
 pytest.register_assert_rewrite("tests.lab.pve.holding", "tests.support")
@@ -117,6 +118,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 def pytest_collection_finish() -> None:
     """Keep ten thousand collected tests out of every search for garbage, and search rarely."""
+    # With its first example an old hypothesis asks the collector who holds its generator, and that sees nothing frozen.
+    settings(database=None)(given(st.none())(lambda _: None))()
     gc.freeze()
     gc.set_threshold(20_000)
 

@@ -20,6 +20,7 @@ from pvefleet.engine.copies import KnownRun
 from pvefleet.engine.site import Site
 from pvefleet.engine.timeline import moment
 from pvefleet.findings.ha import GROUPS_NOT_MIGRATED
+from pvefleet.findings.links import LINK_SLOW
 from pvefleet.findings.replication import REPLICATION_FAILED, REPLICATION_KEEPS_FAILING
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks import proofs_command
@@ -39,8 +40,9 @@ from pvefleet.views.present import present_aside
 _SETTLES = 90.0
 _PAUSE = 2.0
 _FAILED_JOBS = (REPLICATION_KEEPS_FAILING, REPLICATION_FAILED)
-_NO_FAULTS = (*OF_THE_PAST, GROUPS_NOT_MIGRATED)
-"""What tells of the last hour, which the lab was broken in; and what only a genuine HA manager does."""
+_NO_FAULTS = (*OF_THE_PAST, GROUPS_NOT_MIGRATED, LINK_SLOW)
+"""What tells of the last hour, which the lab was broken in; what only a genuine HA manager does; and how busy the
+machine is that the lab runs on."""
 
 
 @dataclass(frozen=True, slots=True)
