@@ -71,6 +71,7 @@ class Premise:
         going: the guests that go where there is room, as no node was named.
         spread: how they go. Which node takes one may change with every look: it is no reason to think again.
         takers: what the cluster calls the nodes that take them.
+        spread_orders: what HA is told, for those of *spread* that it moves.
     """
 
     target: str
@@ -81,6 +82,7 @@ class Premise:
     going: tuple[int, ...] = ()
     spread: tuple[Migration, ...] = field(default=(), compare=False)
     takers: Mapping[str, str] = field(default_factory=dict, compare=False)
+    spread_orders: tuple[move_order.Premise, ...] = field(default=(), compare=False)
 
 
 def _meant(premise: Premise) -> list[str]:
@@ -144,22 +146,25 @@ class _Migrating(Procedure[Premise]):
             raise NothingToDo(self.nobody.format(to=self.to))
         pve_names = {node.name: node.pve_name for node in facts.nodes}
         names = {one.source: pve_names[one.source] for one in plan.from_copies}
-        if not self.to:
-            takers = {one.target: pve_names[one.target] for one in plan.migrations}
-            going = tuple(one.vmid for one in plan.migrations)
-            return Premise("", (), going=going, spread=plan.migrations, takers=takers)
         orders: dict[str, move_order.Premise] = {}
         for order in (one.premise(facts) for one in _orders(plan)):
             # Who is kept together goes by one order.
             if not any(order.sid in other.along for other in orders.values()):
                 orders[order.sid] = order
-        return Premise(pve_names[self.to], plan.migrations, plan.from_copies, names, tuple(orders.values()))
+        told = tuple(orders.values())
+        if not self.to:
+            takers = {one.target: pve_names[one.target] for one in plan.migrations}
+            going = tuple(one.vmid for one in plan.migrations)
+            return Premise("", (), going=going, spread=plan.migrations, takers=takers, spread_orders=told)
+        return Premise(pve_names[self.to], plan.migrations, plan.from_copies, names, told)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a lane for each guest: one that fails keeps no other."""
-        for order in premise.orders:
-            yield from MoveOrder(MIGRATE, order.sid, self.to).lanes(order)
-        for guest in (*(one for one in premise.trips if not one.ha), *premise.spread):
+        going = (*premise.trips, *premise.spread)
+        targets = {one.ha: one.target for one in going}
+        for order in (*premise.orders, *premise.spread_orders):
+            yield from MoveOrder(MIGRATE, order.sid, targets[order.sid]).lanes(order)
+        for guest in (one for one in going if not one.ha):
             place = PlacedGuest(guest.vmid, guest.type, guest.source)
             target = premise.takers.get(guest.target, premise.target)
             steps = (*self._before(guest), self._move(guest, place, target))
@@ -273,7 +278,7 @@ class Migrate(_Migrating):
         return f"migrate guests to {self.to or 'other nodes'}"
 
     def _plan(self, facts: ClusterFacts) -> MigrationPlan:
-        return migration_plan(facts, self.guests, self.to, self.mode, self.accepted, with_ha=bool(self.to))
+        return migration_plan(facts, self.guests, self.to, self.mode, self.accepted, with_ha=True)
 
     def _row(self, guest: Migration) -> GuestMove:
         row = row_of(guest)

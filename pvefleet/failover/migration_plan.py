@@ -33,6 +33,7 @@ from pvefleet.guests.replication_jobs import copies_to, view_of_record
 from pvefleet.guests.replication_view import JobPlace, ReplicationView
 from pvefleet.guests.selector import EVERYBODY, parse, select
 from pvefleet.ha.ha_orders import carries_out, takes_orders
+from pvefleet.ha.move_order import MIGRATE, MoveOrder
 from pvefleet.replication import job_run
 
 GIB = 2**30
@@ -130,7 +131,8 @@ def migration_plan(
         if mode is MigrationMode.FAILBACK and not any(guest.vmid in one.jobs for one in nodes):
             continue
         by_ha = with_ha and takes_orders(facts).met and carries_out(facts, sid=sid(guest)).met
-        settled = settle(guest, nodes, by_ha=by_ha)
+        chooses = by_ha and not to
+        settled = _by_rules(facts, guest, nodes, migrations) if chooses else settle(guest, nodes, by_ha=by_ha)
         if isinstance(settled, FromCopy):
             from_copies.append(settled)
         elif isinstance(settled, Migration):
@@ -143,6 +145,17 @@ def migration_plan(
         tuple(sorted(from_copies, key=lambda one: one.guest.vmid)),
         tuple(found for node in nodes if to for _, found in sorted(node.last_writes.items())),
     )
+
+
+def _by_rules(
+    facts: ClusterFacts, guest: Guest, nodes: Iterable[Destination], planned: Iterable[Migration]
+) -> Migration | FromCopy | str:
+    """Settle a guest of HA's on one of the nodes that its rules leave, with those counted in that go already."""
+    orders = {one.ha: one.target for one in planned if one.ha}
+    others = [one for one in nodes if one.to != guest.node]
+    against = [MoveOrder(MIGRATE, sid(guest), one.to).objection(facts, orders) for one in others]
+    left = [one for one, why in zip(others, against, strict=True) if not why]
+    return against[0] if others and not left else settle(guest, left, by_ha=True)
 
 
 def heaviest_first(guests: Iterable[Guest]) -> list[Guest]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -70,16 +70,31 @@ class MoveOrder:
         orders = ha_orders.takes_orders(facts)
         if not orders.met:
             yield HA_TAKES_NO_ORDERS.finding(facts.cluster or "cluster", orders.why)
-        view = ha_view(facts, membership(facts))
-        sid, rules = _sid(facts, view, self.guest), _followed(view)
-        along = _along(rules, sid)
+        sid, *along = self.movers(facts)
         if along:
             yield GUESTS_GO_ALONG.finding(sid, f"with {sid} there go {', '.join(along)}")
-        for rule in rules:
+        yield from self._against_rules(facts, {})
+
+    def objection(self, facts: ClusterFacts, ordered: Mapping[str, str]) -> str:
+        """Return why nobody would choose this node for it; *ordered*: where others of HA's guests are to go."""
+        if self.node not in (ha_view(facts, membership(facts)).available or ()):
+            return f"HA takes no guest to {self.node}"
+        for other in self.movers(facts):
+            if ordered.get(other, self.node) != self.node:
+                return f"it goes along with {other} to {ordered[other]}"
+        return next((f"HA's rules: {one.message}" for one in self._against_rules(facts, ordered)), "")
+
+    def _against_rules(self, facts: ClusterFacts, ordered: Mapping[str, str]) -> Iterator[Finding]:
+        view = ha_view(facts, membership(facts))
+        sid, *along = self.movers(facts)
+        for rule in _followed(view):
             if rule.kind is RuleKind.RESOURCE_AFFINITY:
-                for mover, other in _rivals(view, rule, (sid, *along), self.node):
-                    message = f"{other} is on {self.node}, and {rule.name} keeps {mover} apart from it"
-                    yield GUEST_IN_THE_WAY.finding(other, message)
+                for mover, other in _rivals(rule, (sid, *along)):
+                    service = view.services.get(other)
+                    there = service is not None and self.node in (service.node, service.target)
+                    if there or ordered.get(other) == self.node:
+                        where = f"{other} {'is on' if there else 'goes to'} {self.node}"
+                        yield GUEST_IN_THE_WAY.finding(other, f"{where}, and {rule.name} keeps {mover} apart from it")
             elif {sid, *along}.intersection(rule.resources) and (why := _returns(view, rule, sid, self.node)):
                 yield HA_WOULD_MOVE_IT_BACK.finding(sid, why, guest=self.guest)
 
@@ -150,15 +165,11 @@ def _along(rules: tuple[Constraint, ...], sid: str) -> tuple[str, ...]:
     return tuple(sorted({other for guests in together for other in guests} - {sid}))
 
 
-def _rivals(view: HaView, rule: Constraint, movers: tuple[str, ...], node: str) -> Iterator[tuple[str, str]]:
-    """Yield the guests on the node from which a rule keeps one of the *movers* apart, each behind that one."""
+def _rivals(rule: Constraint, movers: tuple[str, ...]) -> Iterator[tuple[str, str]]:
+    """Yield the guests from which a rule keeps one of the *movers* apart, each behind that one."""
     mover = next((one for one in movers if one in rule.resources), None)
-    if rule.positive is not False or mover is None:
-        return
-    for other in rule.resources:
-        service = view.services.get(other)
-        if other not in movers and service is not None and node in (service.node, service.target):
-            yield mover, other
+    if rule.positive is False and mover is not None:
+        yield from ((mover, other) for other in rule.resources if other not in movers)
 
 
 def _returns(view: HaView, rule: Constraint, sid: str, node: str) -> str:

@@ -78,8 +78,7 @@ def test_each_has_its_verdict_and_ha_is_told_to_move_its_own(stage: DrainStage) 
 
 
 def test_those_that_ha_keeps_together_go_by_one_order(stage: DrainStage) -> None:
-    stage.cluster.vm(104, "pve02", CONF.format(104), status="running")
-    stage.cluster.add("vm:104", "pve02")
+    with_a_second_of_has(stage)
     stage.cluster.resource_affinity("together", "positive", "vm:103,vm:104")
 
     report = run(stage, Migrate("pve03", "103,104"))
@@ -126,3 +125,42 @@ def test_without_a_node_each_goes_where_there_is_room(stage: DrainStage) -> None
     rows = {one.guest: one.target for one in plan(stage, Migrate("", "107,102")).guests}
     assert rows[107] == ""
     assert rows[102]
+
+
+def with_a_second_of_has(stage: DrainStage) -> None:
+    stage.cluster.vm(104, "pve02", CONF.format(104), status="running")
+    stage.cluster.add("vm:104", "pve02")
+
+
+@pytest.mark.parametrize("allowed", ["pve01", "pve03"])
+def test_without_a_node_ha_is_told_one_that_its_rules_allow(stage: DrainStage, allowed: str) -> None:
+    stage.cluster.node_affinity("some", "vm:103", f"pve02,{allowed}", strict=True)
+
+    report = run(stage, Migrate("", "100,103"))
+
+    assert report.state is RunState.DONE, report.steps
+    assert (places(stage)[100] != "pve02", places(stage)[103]) == (True, allowed)
+    assert [line for _, line in stage.asked if " 103" in line or ":103" in line] == [
+        f"ha-manager crm-command migrate vm:103 {allowed}"
+    ]
+
+
+def test_without_a_node_one_stays_that_a_rule_holds(stage: DrainStage) -> None:
+    stage.cluster.node_affinity("here", "vm:103", "pve02", strict=True)
+
+    rows = {one.guest: (one.target, one.why) for one in plan(stage, Migrate("", "100,103")).guests}
+
+    assert rows[103] == ("", "HA's rules: here lets it run on pve02 only")
+
+
+@pytest.mark.parametrize(("name", "affinity", "nodes"), [("together", "positive", 1), ("apart", "negative", 2)])
+def test_without_a_node_guests_stay_together_or_apart(stage: DrainStage, name: str, affinity: str, nodes: int) -> None:
+    with_a_second_of_has(stage)
+    stage.cluster.resource_affinity(name, affinity, "vm:103,vm:104")
+
+    rows = {one.guest: one.target for one in plan(stage, Migrate("", "103,104")).guests}
+    report = run(stage, Migrate("", "103,104"))
+
+    assert report.state is RunState.DONE, report.steps
+    assert rows == {vmid: places(stage)[vmid] for vmid in (103, 104)}
+    assert len(set(rows.values()) - {"pve02"}) == nodes
