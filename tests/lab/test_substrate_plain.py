@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 import tomllib
-from typing import Any
+from typing import Any, cast
 
 import pytest
 
+from lab.driver import obey
 from lab.errors import LabError
 from lab.formation import corosync_conf
 from lab.guests import sample
@@ -27,6 +28,10 @@ from lab.state import hosts_toml_text
         ({"block": 255}, "2 to 254"),
         ({"prefix": "a.b"}, "not 'a.b'"),
         ({"prefix": ""}, "not ''"),
+        ({"names": ("north", "north", "south")}, "as many names"),
+        ({"names": ("north", "rootfs", "south")}, "as many names"),
+        ({"names": ("north", "../east", "south")}, "letters, digits and dashes"),
+        ({"links": 3}, "links in a lab"),
     ],
 )
 def test_a_lab_that_cannot_be_is_refused_by_name(wrong: dict[str, Any], reason: str) -> None:
@@ -119,3 +124,20 @@ def test_sample_guests_are_numbered_from_100_of_both_kinds_some_running() -> Non
     assert {guest.kind for guest in guests} == {"qm", "pct"}
     assert {guest.running for guest in guests} == {True, False}
     assert len({guest.name for guest in sample(40)}) == 40
+
+
+def test_a_lab_like_a_cluster_has_its_names_and_links() -> None:
+    spec = LabSpec(nodes=2, names=("north", "south"), cluster="office", links=1)
+
+    conf, nodes = corosync_conf(spec), tomllib.loads(hosts_toml_text(spec))["clusters"]["office"]["nodes"]
+
+    assert LabSpec.from_json(spec.to_json()) == spec
+    assert re.findall(r"name: (.*)", conf) == ["north", "south", "office"]
+    assert re.findall(r"ring\d_addr|linknumber: \d", conf) == ["ring0_addr", "ring0_addr", "linknumber: 0"]
+    assert {name: one["links"] for name, one in nodes.items()} == {"north": ["10.77.0.1"], "south": ["10.77.0.2"]}
+
+
+@pytest.mark.parametrize(("words", "reason"), [(["melt"], "no order melt: it has shell"), (["cut"], "not the words")])
+def test_an_order_that_the_lab_cannot_take_is_refused_by_name(words: list[str], reason: str) -> None:
+    with pytest.raises(LabError, match=reason):
+        obey(cast("Any", None), words)

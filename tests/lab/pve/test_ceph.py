@@ -75,3 +75,19 @@ def test_the_state_is_one_file(three: Ceph, tmp_path: Path, capsys: pytest.Captu
     assert ceph.main(["config-key", "rm", "a/b"], tmp_path) == 0
     assert ceph.main(["config-key", "get", "a/b"], tmp_path) == 2
     assert "Error ENOENT" in capsys.readouterr().err
+
+
+def test_an_osd_may_be_destroyed_once_another_of_its_node_has_its_data(three: Ceph) -> None:
+    assert said(three, "osd out 0").code == 0
+    assert "EBUSY" in said(three, "osd safe-to-destroy 0").err
+
+    three.osds["3"] = "pve01"
+    assert said(three, "osd safe-to-destroy 0").code == 0
+
+
+def test_it_is_full_by_its_ratio(three: Ceph) -> None:
+    three.used = 0.96
+    assert said(three, "health").out == "HEALTH_ERR 3 full osd(s)\n"
+
+    said(three, "osd set-full-ratio 0.97")
+    assert said(three, "health").out == "HEALTH_WARN 3 nearfull osd(s)\n"

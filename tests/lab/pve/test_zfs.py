@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from lab.pve.zfs import content, main, stream, values, zpool
+from lab.pve.zfs import content, keys, main, stream, values, zpool
 from lab.pve.zfs.store import Store, ZfsError
 
 DISK = "rpool/data/vm-100-disk-0"
@@ -317,3 +317,17 @@ def test_an_encrypted_dataset_is_not_sent_with_its_properties(zfs: Zfs, store: S
     stream.send(store, stream.Sending(f"{disk_}@a", replicate=True, plain=True), out)
     stream.receive(store, DISK, io.BytesIO(out.getvalue()), force=True)
     assert zfs("get", "-H", "-o", "value", "encryption", DISK)[1] == "off\n"
+
+
+def test_a_key_is_loaded_by_its_passphrase_alone(zfs: Zfs, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(keys, "_LOADED", tmp_path / "keys")
+    monkeypatch.setattr("sys.stdin", io.StringIO("right\nwrong\nright\n"))
+    status = ("get", "-H", "-o", "value", "keystatus", "rpool/safe/below")
+    zfs("create", "-o", "encryption=on", "-o", "keyformat=passphrase", "rpool/safe")
+    zfs("create", "rpool/safe/below")
+    zfs("unload-key", "rpool/safe")
+
+    assert "Incorrect key" in zfs("load-key", "rpool/safe")[2]
+    assert zfs(*status)[1] == "unavailable\n"
+    assert zfs("load-key", "-a")[0] == 0
+    assert zfs(*status)[1] == "available\n"
