@@ -82,9 +82,9 @@ def test_who_is_bound_to_the_node_keeps_everybody_there_until_it_may_be_shut_dow
         assert "a.iso" in sh(lab, SPARE, "qm config 104")[1]
         assert ha.until(is_well).node(SPARE)["maintenance"] == "no"
 
-        operator.change(tmp_path / "one", "node.drain", SPARE, "--eject", "--stop-rest")
+        drained = operator.change(tmp_path / "one", "node.drain", SPARE, "--eject", "--stop-rest")
         left = running(lab)
-        assert left.keys() == before.keys() - {101}
+        assert left.keys() == before.keys() - {101}, (drained["steps"], read(lab, "/etc/pve/ha/manager_status"))
         assert SPARE not in left.values()
 
         operator.change(tmp_path / "two", "node.undrain", SPARE)
