@@ -18,10 +18,12 @@ from pvefleet.runbooks.parameters import Resolved, read_settings, resolve
 from pvefleet.runbooks.report import NodeAddresses, PaperReport, RunbookListReport, RunbookReport
 from pvefleet.runbooks.runbook import ParameterKind, Runbook
 from pvefleet.runbooks.templates import Templates
-from pvefleet.runbooks.values import cluster_values, pools_unread
+from pvefleet.runbooks.values import cluster_values, files_unread, pools_unread
 from pvefleet.status.check_command import checked
 from pvefleet.views.translation import _, translator
 from pvefleet.wizards.command import spoken
+
+_MOST = 8
 
 
 def list_runbooks(fleet: Fleet, language: str) -> RunbookListReport:
@@ -66,7 +68,11 @@ class Look:
             (unread, say(_("Not read: {nodes}. Which guests ran there is not known."))),
             (pools, say(_("Pools not read: {nodes}. Copies there are taken for granted where a job leads there."))),
         )
-        return tuple(text.format(nodes=", ".join(nodes)) for nodes, text in said if nodes)
+        notes = tuple(text.format(nodes=", ".join(nodes)) for nodes, text in said if nodes)
+        if files := files_unread(self.facts):
+            lacking = say(_("Files not read: {files}. Commands that need them are missing."))
+            return (*notes, lacking.format(files=", ".join(files[:_MOST]) + (" …" if files[_MOST:] else "")))
+        return notes
 
     def report(self, resolved: Resolved) -> RunbookReport:
         """Return it filled in."""

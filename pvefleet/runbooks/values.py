@@ -156,6 +156,15 @@ def pools_unread(facts: ClusterFacts) -> tuple[str, ...]:
     return tuple(one.name for one in facts.nodes if not one.zfs or pool_failures(one))
 
 
+def files_unread(facts: ClusterFacts) -> tuple[str, ...]:
+    """Return the files of /etc/pve that no node gave, and without which values are empty that should not be."""
+    seen, ha = view(facts), ha_view(facts, membership(facts))
+    shared = {"storage.cfg": seen.storages, "replication.cfg": seen.file, "ha/resources.cfg": ha.resources}
+    guests = (one for one in guest_inventory(facts).guests if one.outside is None)
+    files = shared | {f"{one.vmid}.conf": one.conf for one in guests}
+    return tuple(name for name, read in files.items() if read is None)
+
+
 def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[str, object]:
     """Return what templates may name, by the facts as far as anybody has seen them, else by hosts.toml."""
     members, record = membership(facts), conf_of_record(facts)

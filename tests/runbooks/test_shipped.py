@@ -165,3 +165,15 @@ def test_a_page_from_a_black_box_goes_by_the_jobs_and_says_so(command: Command) 
 
     assert "pve01# mv -n /etc/pve/nodes/pve03/lxc/105.conf /etc/pve/nodes/pve01/lxc/105.conf" in page
     assert "Pools not read: pve01, pve02, pve03." in page
+
+
+@pytest.mark.parametrize(("source", "file"), [("replication-storages", "storage.cfg"), ("guest-configs", "100.conf")])
+def test_a_page_says_which_files_it_had_to_do_without(source: str, file: str) -> None:
+    world = inhabited()
+    assert paper(fleet_of(world), "lost-node", settings=(), language="en").notes == ()
+    for node in world.nodes.values():
+        node.overrides[source] = (3, "", "Input/output error")
+
+    (note,) = paper(fleet_of(world), "lost-node", settings=(), language="en").notes
+
+    assert note.startswith(f"Files not read: {file}")

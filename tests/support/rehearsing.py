@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,6 +19,7 @@ from pvefleet.runbooks.command import list_runbooks, looked_at, paper
 from pvefleet.runbooks.lab_command import RehearsalLab, lab_in
 from pvefleet.runbooks.paper_view import paper as printed
 from pvefleet.runbooks.rehearse_command import Broken, broken, faults, is_new, rehearse_on
+from pvefleet.runbooks.report import PaperReport
 from pvefleet.runbooks.twin import TOKEN
 from tests.support.labs import end
 from tests.support.paper import follow
@@ -71,14 +72,22 @@ class Rehearsal:
         """Print it while all is well, break the lab, follow the page, and return the steps that were done."""
         faults(self.ours, lambda one: one.code.startswith("HAV-E"))
         state = self.break_it() if self.name in MAKE_THEIR_SUBJECT else None
-        with self.ours.fleet() as fleet:
-            look = looked_at(fleet, self.name, state.settings if state else (), "en")
-            settings = [f"{one.name}={one.value}" for one in look.resolved(rehearsing=True).settings if one.value]
-            report = paper(fleet, self.name, settings=settings, language="en")
+        report = self._whole_page(state.settings if state else ())
         state = state or self.break_it()
         done = follow(self.lab, printed(report), {step.id: step.lab for step in report.copies[0].steps})
         assert faults(self.ours, is_new(state.before)) == ()
         return done
+
+    def _whole_page(self, given: Sequence[str]) -> PaperReport:
+        """Print it anew while it says that something was not read: a busy lab does not always answer in time."""
+        for _ in range(5):
+            with self.ours.fleet() as fleet:
+                look = looked_at(fleet, self.name, given, "en")
+                settings = [f"{one.name}={one.value}" for one in look.resolved(rehearsing=True).settings if one.value]
+                report = paper(fleet, self.name, settings=settings, language="en")
+            if not look.notes and not report.notes:
+                return report
+        raise AssertionError((*look.notes, *report.notes))
 
 
 @contextmanager
