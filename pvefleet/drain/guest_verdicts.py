@@ -237,6 +237,9 @@ class _Sorter:
 
     def _kept_from(self, guest: Guest, outcome: Outcome) -> str:
         """Return why a guest does not get to the node that HA chooses for it, which looks at little of that."""
+        if outcome.source != self.node and outcome.target in self.there:
+            # It is on its way already, and has the lock of that migration.
+            return ""
         if outcome.fate is not Fate.MOVES:
             return outcome.why or "HA leaves it where it is"
         hindrances = {name: one.hindrance(guest, by_ha=True) for name, one in sorted(self.there.items())}

@@ -228,6 +228,18 @@ def test_a_guest_that_ha_has_moved_since_the_plan_is_left_where_it_is(stage: Dra
     assert not [line for _, line in stage.asked if "105" in line], "nobody has touched it"
 
 
+@pytest.mark.parametrize("procedure", [Drain("pve02"), Drain("pve02", stop_rest=True)], ids=["plain", "stop-rest"])
+def test_a_guest_that_ha_is_moving_away_already_is_waited_for(stage: DrainStage, procedure: Drain) -> None:
+    """So it is right after the undrain of another node."""
+    stage.cluster.vm(103, "pve02", f"{CONF.format(103)}lock: migrate\n", status="running")
+    stage.manager["service_status"]["vm:103"] |= {"state": "migrate", "target": "pve01"}
+
+    planned = plan(stage, procedure)
+
+    (row,) = [one for one in planned.guests if one.guest == 103]
+    assert (planned.refusals, row.target, row.how) == ((), "pve01", "live, by HA")
+
+
 @pytest.mark.parametrize("how", ["disarmed", "no manager"])
 def test_nothing_is_moved_while_ha_takes_no_orders(stage: DrainStage, how: str) -> None:
     if how == "disarmed":
