@@ -109,7 +109,7 @@ def test_it_makes_way_for_nodes_that_join_and_is_set_up_again(
         folder = tmp_path_factory.mktemp("two")
         return Lab.up(folder, nodes=4, guests=0, block=free_block(FIRST_BLOCK), blank=True, tied=True)
 
-    lab = shared("two", start)
+    lab = shared("two-that-grow", start)
     operator, shell, address = Operator(lab.hosts_toml), Shell(lab), lab.qnetd()
     key = shell.out("pve01", "cat /root/.ssh/id_rsa.pub").strip()
     shell.out("qnetd", f"echo '{key}' >>/root/.ssh/authorized_keys")
