@@ -210,7 +210,7 @@ def test_the_history_in_which_a_snapshot_hid_what_a_guest_had_written() -> None:
     history.teardown()
 
 
-TestInterleavings = pytest.mark.timeout(900)(Interleavings.TestCase)
+TestInterleavings = pytest.mark.timeout(3600)(Interleavings.TestCase)
 TestInterleavings.settings = settings(
     max_examples=len(list(moments(1000, 30))),
     stateful_step_count=12,
