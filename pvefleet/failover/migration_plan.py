@@ -17,8 +17,9 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.checks import place_of, sid, storages_of, under_ha
 from pvefleet.failover.decision import NotMoved
 from pvefleet.failover.from_copy import FromCopy, from_copy
-from pvefleet.failover.migration_obstacles import MigratingGuest, cloned_from, obstacles, sent_by_zfs, sent_whole
+from pvefleet.failover.migration_obstacles import MigratingGuest, cloned_from, obstacles, sent_by_zfs
 from pvefleet.failover.placement import TargetNode
+from pvefleet.failover.storage_room import free_space, tight
 from pvefleet.failover.takeover import takers
 from pvefleet.findings.failover import WRITES_NOBODY_ELSE_HAS
 from pvefleet.findings.jobs import LAST_COPY_WOULD_GO
@@ -36,7 +37,6 @@ from pvefleet.ha.ha_orders import carries_out, takes_orders
 from pvefleet.ha.move_order import MIGRATE, MoveOrder
 from pvefleet.replication import job_run
 
-GIB = 2**30
 _NATIVE = frozenset({"host", "max"})
 """Types of processor that hand a machine all that the node's own can do."""
 
@@ -243,7 +243,7 @@ class Destination:
             within=job_run.patience(self.view, place),
             in_the_way=_images(guest, self.place, self.storages or {}),
             elsewhere=job is None and any(one.guest == guest.vmid for one in self.view.jobs),
-            tight=_tight(guest, self.storages or {}, self.free, self.to),
+            tight=tight(guest, self.storages or {}, self.free, self.to),
         )
 
 
@@ -265,7 +265,7 @@ def destination(
         guests=guest_inventory(facts).guests,
         view=view,
         jobs={job.guest: job for job in leading if job.disabled or not only_off},
-        free=_free_space(facts, to),
+        free=free_space(facts, to),
         models={name: one.model for name, one in machines.items() if one},
         accepted=accepted,
     )
@@ -383,24 +383,6 @@ def _clones(seen: Destination, template: Guest) -> tuple[int, ...]:
     """Return the guests on the same node whose disks stand on those of a template."""
     others = (one for one in seen.guests if one.node == template.node and one.vmid != template.vmid)
     return tuple(one.vmid for one in others if one.conf and template.vmid in cloned_from(one.conf))
-
-
-def _free_space(facts: ClusterFacts, node: str) -> dict[str, int]:
-    """Return how many bytes are left on each storage that works on a node."""
-    room = next((one.room for one in facts.seen if one.name == node), None)
-    found = room.storages.value if room else None
-    return {one.name: one.available * 1024 for one in found or () if one.status == "active"}
-
-
-def _tight(guest: Guest, storages: Mapping[str, Storage], free: dict[str, int], to: str) -> str:
-    """Return where a guest's disks on files or LVM would not fit, and count them in. Most are not full."""
-    found = ""
-    for name, size in sent_whole(guest.conf, storages) if guest.conf else ():
-        if name in free:
-            free[name] -= size
-            if free[name] < 0:
-                found = f"{name} on {to} lacks {-free[name] / GIB:.1f} GiB for the day its disks are full"
-    return found
 
 
 def _images(guest: Guest, there: TargetNode | None, storages: Mapping[str, Storage]) -> tuple[str, ...]:

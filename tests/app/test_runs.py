@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import os
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from hashlib import sha256
@@ -152,6 +153,15 @@ def cluster(fleet: Fleet, tmp_path: Path) -> Fleet:
     return fleet
 
 
+def is_taken_up(clean: Callable[[], str]) -> None:
+    """This machine is not the nodes that it stands for: its facts say so to root. Others read none, and close it."""
+    if os.geteuid():
+        assert clean() == RUN
+        return
+    with pytest.raises(Refused, match="NOD-E-0011"):
+        clean()
+
+
 def test_another_clusters_run_is_not_listed_and_refused_by_all_with_whose_it_is(cluster: Fleet, tmp_path: Path) -> None:
     journal(tmp_path / "state" / "runs", HEADER)
 
@@ -274,9 +284,7 @@ def test_a_change_that_nobody_attends_closes_only_what_is_certainly_this_cluster
         return _clean_broken_off(cluster, header.procedure, ChangeOptions(unattended=True))
 
     if cleaned:
-        # It is taken up, and this machine is no cluster: its facts say so.
-        with pytest.raises(Refused, match="NOD-E-0011"):
-            clean()
+        is_taken_up(clean)
     else:
         assert clean() == ""
 
@@ -299,8 +307,7 @@ def test_a_change_that_nobody_attends_closes_a_run_that_has_left_nothing(
         (tmp_path / name / "runs" / RUN / "journal").write_text(f"{acted.line}\n{last.line}\n")
 
     if cleaned:
-        with pytest.raises(Refused, match="NOD-E-0011"):
-            _clean_broken_off(cluster, "snapshot.apply", ChangeOptions(unattended=True))
+        is_taken_up(lambda: _clean_broken_off(cluster, "snapshot.apply", ChangeOptions(unattended=True)))
     else:
         assert _clean_broken_off(cluster, "snapshot.apply", ChangeOptions(unattended=True)) == ""
 
