@@ -15,6 +15,7 @@ import paramiko
 from paramiko.common import (
     AUTH_FAILED,
     AUTH_SUCCESSFUL,
+    MSG_CHANNEL_CLOSE,
     OPEN_FAILED_ADMINISTRATIVELY_PROHIBITED,
     OPEN_FAILED_CONNECT_FAILED,
     OPEN_SUCCEEDED,
@@ -121,6 +122,27 @@ class SshServer:
             self.logins += step < 0
 
 
+class _SilentOnceClosed:
+    """The transport as one channel sees it: after its close nothing more is sent (RFC 4254, 5.3), as with sshd.
+
+    paramiko would still send an exit status, and ssh take it for that of the next command with the channel's number.
+    """
+
+    def __init__(self, transport: paramiko.Transport) -> None:
+        self._transport = transport
+        self._sending = threading.RLock()
+        self._closed = False
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._transport, name)
+
+    def _send_user_message(self, message: paramiko.Message) -> None:
+        with self._sending:
+            if not self._closed:
+                self._closed = message.asbytes()[0] == MSG_CHANNEL_CLOSE
+                self._transport._send_user_message(message)
+
+
 class Session:
     """One command on its channel."""
 
@@ -211,6 +233,7 @@ class _Interface(paramiko.ServerInterface):
         run = self._server.behaviour.command
         if run is None:
             return False
+        channel.transport = _SilentOnceClosed(self._transport)
         session = Session(self._server, self._transport, channel, command.decode())
         threading.Thread(target=run, args=(session,), daemon=True).start()
         return True
@@ -239,6 +262,7 @@ class _Interface(paramiko.ServerInterface):
         if channel is None:
             far.close()
             return
+        channel.transport = _SilentOnceClosed(self._transport)
 
         def pump(read: Callable[[int], bytes], write: Callable[[bytes], object], end: Callable[[], object]) -> None:
             with contextlib.suppress(OSError, EOFError):
