@@ -107,11 +107,13 @@ if [ "$held_run" = "$run" ] && [ "$held_epoch" = "$epoch" ]; then
 fi
 if [ -e {CLUSTER_LOCK}/owner ] && [ "$(timeout 3 cat {CLUSTER_LOCK}/owner)" = "$run" ]; then
   # pmxcfs refuses for a moment when a node comes or goes.
-  for pause in 0.3 1 2; do
-    timeout 5 rm -f {CLUSTER_LOCK}/owner
-    timeout 5 rmdir {CLUSTER_LOCK} 2>/dev/null || ! timeout 3 test -d {CLUSTER_LOCK} || {{ sleep $pause; continue; }}
-    break
-  done
+  timeout 12 sh -c 'for pause in 0 0.3 1 2; do
+    sleep $pause
+    owner=$(cat "$1/owner" 2>/dev/null)
+    [ "${{owner:-$2}}" = "$2" ] || break
+    rm -f "$1/owner"
+    if rmdir "$1" 2>/dev/null || [ ! -d "$1" ]; then break; fi
+  done' sh {CLUSTER_LOCK} "$run"
 fi
 exit 0
 """

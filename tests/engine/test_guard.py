@@ -69,25 +69,33 @@ def test_how_long_nobody_had_a_lease_is_known_or_taken_for_no_time_at_all(output
     assert calm(output) == pytest.approx(seconds)
 
 
-def test_the_lock_in_etc_pve_is_given_up_also_where_pmxcfs_refuses_for_a_moment(tmp_path: Path) -> None:
+def given_up(tmp_path: Path, refusals: int, meanwhile: str = ":") -> Path:
+    """Give the lock in /etc/pve up, whose removal fails so many times; return where it was."""
     lock = tmp_path / "lock"
     lock.mkdir()
     (lock / "owner").write_text("run\n")
     refuses = tmp_path / "rmdir"
-    refuses.write_text('#!/bin/sh\n[ -e "$0.asked" ] || { : >"$0.asked"; exit 1; }\nexec /bin/rmdir "$@"\n')
+    refuses.write_text(
+        f'#!/bin/sh\necho >>"$0.asked"\n[ "$(wc -l <"$0.asked")" -gt {refusals} ] || {{ {meanwhile}; exit 1; }}\n'
+        'exec /bin/rmdir "$@"\n'
+    )
     refuses.chmod(0o755)
     text = RELEASE.replace(BASE, str(tmp_path / "base")).replace(CLUSTER_LOCK, str(lock))
-
-    done = subprocess.run(
-        ["/bin/sh", "-s", "--", "run", "1", "0"],
-        input=text.replace("PATH=", f"PATH={tmp_path}:"),
-        text=True,
-        timeout=20,
-        check=False,
-    )
-
-    assert (done.returncode, lock.exists()) == (0, False)
+    argv = ["/bin/sh", "-s", "--", "run", "1", "0"]
+    subprocess.run(argv, input=text.replace("PATH=", f"PATH={tmp_path}:"), text=True, timeout=20, check=True)
     assert (tmp_path / "rmdir.asked").exists()
+    return lock
+
+
+@pytest.mark.clocked
+@pytest.mark.parametrize("refusals", [1, 3])
+def test_the_lock_in_etc_pve_is_given_up_also_where_pmxcfs_refuses_for_a_moment(tmp_path: Path, refusals: int) -> None:
+    assert not given_up(tmp_path, refusals).exists()
+
+
+@pytest.mark.clocked
+def test_it_is_left_to_another_run_that_has_taken_it_meanwhile(tmp_path: Path) -> None:
+    assert (given_up(tmp_path, 1, 'echo another >"$1/owner"') / "owner").read_text() == "another\n"
 
 
 def test_queued_commands_begin_behind_the_others_of_their_step_unless_one_of_those_refuses(tmp_path: Path) -> None:
