@@ -40,6 +40,14 @@ def state(lab: Lab, names: Iterable[str] = ()) -> list[tuple[int, ...]]:
     return found
 
 
+def reload_the_rest(lab: Lab, version: int) -> None:
+    """Have every node run an edit that takes all links away: who reloads first may do so before all have the order."""
+    for node in lab.names:
+        running = text(lab, node, "corosync-cmapctl", "-g", "totem.config_version").rpartition("= ")[2]
+        if int(running) < version:
+            lab.exec(node, ["corosync-cfgtool", "-R"])
+
+
 def left_behind(lab: Lab, names: Iterable[str] = ()) -> list[str]:
     """Return what is still there of a fallback, an edit or a lock, on any of these nodes, or of all."""
     look = (

@@ -25,6 +25,7 @@ from tests.support.corosync_lab import (
     left_behind,
     made_with,
     quorate,
+    reload_the_rest,
     state,
     text,
     with_one_link,
@@ -229,6 +230,7 @@ def test_it_comes_back_everywhere_where_one_node_alone_was_cut_off(changed: Lab,
     stage, arm, write, _cancel = steps(premise, accepted=(), guarded=True)
 
     play(changed, stage, arm, write)
+    reload_the_rest(changed, edit.version)
 
     assert eventually(lambda: "Nodes:            2" in text(changed, "pve01", "corosync-quorumtool", "-s"), 30)
     assert eventually(lambda: healed(changed, edit.version + 1), COMES_BACK), (state(changed), left_behind(changed))

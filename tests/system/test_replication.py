@@ -159,7 +159,10 @@ def test_with_pmxcfs_stopped_on_the_source_its_state_is_still_read(operator: Ope
     row = rows(ran.document)[jobs.of("pve01")]
     # Without node.prepare a login needs pmxcfs: then the node was not read, which is said.
     assert row["state"] in ("ok", "not-seen")
-    assert (row["state"] == "ok") == (row["lag_seconds"] is not None)
+    # Its age is then that of the snapshots on the target, if the lab has made a first copy by now.
+    by_target = "the age is by the snapshots on pve02" in row["note"]
+    assert (row["state"], by_target) != ("ok", True)
+    assert (row["lag_seconds"] is not None) == (row["state"] == "ok" or by_target)
 
 
 def test_the_log_comes_from_the_node_that_runs_the_job(operator: Operator, jobs: Jobs) -> None:

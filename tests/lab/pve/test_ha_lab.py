@@ -16,7 +16,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 FIRST_BLOCK = 131
 MARKER = "/run/watchdog-mux.active"
-STARTED = "ha-manager status | grep '^service' | { ! grep -v started; } && ha-manager status | grep -q '^service'"
+# Of one answer: one without any guest has none that is not started.
+STARTED = 'guests=$(ha-manager status | grep ^service) && ! grep -v started <<<"$guests"'
 
 
 class Ha:
@@ -108,7 +109,7 @@ def test_a_dead_nodes_guest_runs_elsewhere_and_stays_there(ha: Ha) -> None:
     ha.started()
 
     taker = ha.place("ct:102")
-    assert ha.shell.out(taker, "pct status 102") == "status: running\n"
+    assert ha.shell.out(taker, "pct status 102") == "status: running\n", (ha.status(), ha.boots())
     said = f"recover service 'ct:102' from fenced node 'pve03' to node '{taker}'"
     assert any(said in ha.shell.out(name, "journalctl -u pve-ha-crm") for name in ("pve01", "pve02"))
 
