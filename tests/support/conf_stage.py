@@ -13,6 +13,7 @@ from pvefleet.core.node import CommandResult
 from pvefleet.facts import fallback
 from tests.support.corosync_world import cmap_text, read_conf
 from tests.support.stage import Stage
+from tests.support.waiting import HANGS
 
 _SYSTEMCTL = """\
 #!/bin/sh
@@ -167,5 +168,7 @@ class ConfStage(Stage):
         shell = self.local(name, fallback.SOURCES[0].shell)
         shell = shell.replace("/var/lib/pvefleet", str(self.node(name) / "pvefleet"))
         environment = self.environment(name) | {"PATH": f"{self.root / 'shims'}:/usr/sbin:/usr/bin:/sbin:/bin"}
-        done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, env=environment, timeout=30, check=False)
+        done = subprocess.run(
+            ["/bin/sh", "-c", shell], capture_output=True, env=environment, timeout=HANGS, check=False
+        )
         return done.stdout.decode()

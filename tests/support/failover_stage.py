@@ -24,6 +24,7 @@ from tests.support.ha_world import HA_MANAGER
 from tests.support.queued import python3
 from tests.support.replication_stage import copied, pvesr
 from tests.support.stage import Stage
+from tests.support.waiting import HANGS
 
 _FOLDERS = {"qemu": "qemu-server", "lxc": "lxc"}
 _TYPES = {folder: kind for kind, folder in _FOLDERS.items()}
@@ -235,7 +236,7 @@ class FailoverStage(Stage):
         shell = detached.SOURCES[0].shell.replace("/var/lib/pvefleet", str(self.root / "nodes" / name / "pvefleet"))
         path = f"{self.root / 'shims'}:/usr/bin:/bin"
         done = subprocess.run(
-            ["/bin/sh", "-c", shell], capture_output=True, env={"PATH": path}, timeout=30, check=False
+            ["/bin/sh", "-c", shell], capture_output=True, env={"PATH": path}, timeout=HANGS, check=False
         )
         return done.stdout.decode()
 

@@ -14,6 +14,7 @@ from pathlib import Path
 from pvefleet.core.node import CommandResult
 from pvefleet.facts import mentions
 from tests.support.conf_stage import ConfStage
+from tests.support.waiting import HANGS
 
 _QUORATE = """\
 #!/bin/sh
@@ -153,7 +154,7 @@ class MemberStage(ConfStage):
     def look_at_mentions(self) -> None:
         """Let the world say what names nodes, by the genuine fragment."""
         shell = mentions.SOURCES[0].shell.replace("/etc/pve", str(self.pve))
-        done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, timeout=20, check=True)
+        done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, timeout=HANGS, check=True)
         for node in self.world.nodes.values():
             node.overrides["mentions"] = (0, done.stdout.decode(), "")
 

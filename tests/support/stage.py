@@ -22,6 +22,7 @@ from pvefleet.engine.site import Site
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.qnetd import QnetdFacts
 from pvefleet.facts.section import Login, Reads, Section
+from tests.support.waiting import HANGS
 from tests.support.world import NOW, World, _Scripted
 
 T = TypeVar("T")
@@ -154,7 +155,7 @@ class Stage:
         text = text.replace("/bin/sh -c ", f"{self.shell} -c ")
         argv = [self.shell if word == "/bin/sh" else word for word in argv]
         done = subprocess.run(
-            argv, input=text.encode(), capture_output=True, env=self.environment(name), timeout=30, check=False
+            argv, input=text.encode(), capture_output=True, env=self.environment(name), timeout=HANGS, check=False
         )
         self.pass_time(0.05)
         if asked.exists():

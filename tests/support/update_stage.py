@@ -13,6 +13,7 @@ from pvefleet.facts import packages
 from tests.support import drain_stage
 from tests.support.drain_stage import DrainStage, inhabited
 from tests.support.stage import Stage
+from tests.support.waiting import HANGS
 
 # Both know the node by the folder: facts are read in the tasks' one, scripts run with STAGE_ASKED.
 _NODE = 'node=${STAGE_ASKED%/asked}; [ -n "$node" ] || node=$(cd ../.. && pwd)\n'
@@ -134,7 +135,7 @@ class UpdateStage(DrainStage):
         """Run a command on a node."""
         environment = self.environment(node) | {"PATH": f"{self.root / 'shims'}:/usr/bin:/bin"}
         return subprocess.run(
-            argv, cwd=self.own(node), env=environment, capture_output=True, text=True, timeout=30, check=False
+            argv, cwd=self.own(node), env=environment, capture_output=True, text=True, timeout=HANGS, check=False
         )
 
     def run_task(self, node: str, task: str) -> None:

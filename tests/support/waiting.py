@@ -7,6 +7,8 @@ from collections.abc import Callable
 from typing import TypeVar
 
 T = TypeVar("T")
+HANGS = 300
+"""Seconds after which a script of a stage counts as hung: beside labs it may get no processor for half a minute."""
 
 
 def last_of(ask: Callable[[], T], fits: Callable[[T], object], seconds: float) -> T:
