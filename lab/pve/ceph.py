@@ -1,14 +1,14 @@
 """`ceph`: what a cluster of monitors and OSDs says of itself, and the flags that an operator sets.
 
 Its state is one file that all nodes share. An OSD or monitor is down while its node is, and what it holds is whole as
-soon as it is back. Without a majority of the monitors `ceph` waits for ever, as the genuine one does.
+soon as it is back. Without a majority of the monitors `ceph` waits until there is one.
 """
 
 from __future__ import annotations
 
 import json
-import signal
 import sys
+import time
 from collections import Counter
 from collections.abc import Collection
 from dataclasses import asdict, dataclass, field
@@ -22,6 +22,8 @@ CONF, STATE = "ceph.conf", "ceph-lab.json"
 """In /etc/pve: what makes a node have a Ceph, and the text of a :class:`Ceph`."""
 _EBUSY, _EINVAL, _ENOENT = 16, 22, 2
 _NEARLY_FULL = 0.85
+_HUNT = 0.5
+"""Seconds after which it looks for the monitors again."""
 _NO_CONF = "Error initializing cluster client: ObjectNotFound('RADOS object not found (error calling conf_read_file)')"
 
 
@@ -69,7 +71,7 @@ class Ceph:
         return json.dumps(asdict(self))
 
     def run(self, argv: list[str], alive: Collection[str]) -> Said | None:
-        """Do what a command line says while the nodes *alive* are up; None where it waits for ever."""
+        """Do what a command line says while the nodes *alive* are up; None where no monitor answers."""
         quorum = [name for name in self.mons if name in alive]
         if 2 * len(quorum) <= len(self.mons):
             return None
@@ -291,12 +293,13 @@ def main(argv: list[str], pve: Path = ETC_PVE) -> int:
     if not (pve / CONF).exists() or not state.exists():
         print(_NO_CONF, file=sys.stderr)
         return 1
-    before = cfs.read_once(state)
-    ceph = Ceph(**json.loads(before))
-    said = ceph.run(argv, _alive(pve))
-    if said is None:
-        signal.pause()
-        return 1
+    while True:
+        # Who is there is read first: a node that has just come back has an old state until it sees the others.
+        alive, before = _alive(pve), cfs.read_once(state)
+        ceph = Ceph(**json.loads(before))
+        if (said := ceph.run(argv, alive)) is not None:
+            break
+        time.sleep(_HUNT)
     if ceph.text != before:
         cfs.write(state, ceph.text)
     sys.stdout.write(said.out)

@@ -35,8 +35,23 @@ def test_an_osd_is_down_while_its_node_is(three: Ceph) -> None:
     assert back["health"]["status"] == "HEALTH_OK"
 
 
-def test_without_a_majority_of_its_monitors_it_waits_for_ever(three: Ceph) -> None:
-    assert three.run(["status", "--format", "json"], {"pve01"}) is None
+def test_without_a_majority_of_its_monitors_it_waits_until_there_is_one(
+    three: Ceph, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def online(*nodes: str) -> None:
+        members = json.dumps({name: {"online": int(name in nodes)} for name in NODES})
+        (tmp_path / ".members").write_text(f'{{\n"nodelist": {members}\n}}\n')
+
+    (tmp_path / ceph.CONF).touch()
+    (tmp_path / ceph.STATE).write_text(three.text)
+    online("pve03")
+    later = [("pve03",), ("pve02", "pve03")]
+    monkeypatch.setattr(ceph.time, "sleep", lambda _seconds: online(*later.pop(0)))
+
+    assert ceph.main(["osd", "set", "noout"], tmp_path) == 0
+
+    assert later == []
+    assert "noout" in json.loads((tmp_path / ceph.STATE).read_text())["flags"]
 
 
 def test_noout_is_a_flag_and_keeps_health_ok_away(three: Ceph) -> None:
