@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
 
 from pvefleet.core.finding import Finding
 from pvefleet.findings.links import LINK_FLAPPED, RETRANSMITS
@@ -18,6 +19,14 @@ OF_THE_PAST = (LINK_FLAPPED, RETRANSMITS)
 """What tells of the last hour, and not of this minute."""
 
 
+class Rank(NamedTuple):
+    """Where a runbook is listed: by the *first* finding that it mends or explains; there a cause leads its effects."""
+
+    first: int
+    is_its_own: bool
+    own: int
+
+
 def fitting(runbook: Runbook, templates: Templates, findings: Sequence[Finding]) -> tuple[Finding, ...]:
     """Return the findings for which a runbook is offered."""
     if not is_for(runbook, templates) or any(one.code.startswith(runbook.unless) for one in findings):
@@ -25,14 +34,34 @@ def fitting(runbook: Runbook, templates: Templates, findings: Sequence[Finding])
     return tuple(one for one in findings if one.code.startswith(runbook.fits))
 
 
-def row(runbook: Runbook, templates: Templates, findings: Sequence[Finding], *, own: bool) -> tuple[int, RunbookRow]:
-    """Return a runbook's row, behind its rank: the place of its first finding, the worst first, the past last."""
+def row(runbook: Runbook, templates: Templates, findings: Sequence[Finding], *, own: bool) -> tuple[Rank, RunbookRow]:
+    """Return a runbook's row, behind its rank among the findings: the worst first, the past last."""
     findings = sorted(findings, key=lambda one: one.code in OF_THE_PAST)
     fits = fitting(runbook, templates, findings)
     command = run_line(runbook, resolve(runbook, templates, {}, findings)) if fits else ""
     messages = tuple(one.message for one in fits)
-    rank = findings.index(fits[0]) if fits else len(findings)
+    place = findings.index(fits[0]) if fits else len(findings)
+    effects = (findings.index(one) for one in _effects(runbook, templates.values, fits, findings))
+    first = min((place, *effects))
+    rank = Rank(first, first == place, place)
     return rank, RunbookRow(runbook.name, runbook.when, runbook.touches, runbook.takes, own, messages, command)
+
+
+def _effects(
+    runbook: Runbook, values: Mapping[str, Any], fits: Sequence[Finding], findings: Sequence[Finding]
+) -> Iterator[Finding]:
+    """Yield the findings that may follow from those for which a runbook is offered."""
+    ill = {node for one in fits for node in _nodes(one, values)}
+    return (one for one in findings if one.code.startswith(runbook.causes) and ill & _nodes(one, values))
+
+
+def _nodes(finding: Finding, values: Mapping[str, Any]) -> set[str]:
+    """Return the nodes that a finding is about: its subject, the node of a guest, or both ends of a job."""
+    about = {one.name: {one.name} for one in values["nodes"]}
+    about |= {one.id: {one.node.name} for one in values["guests"]}
+    about |= {one.id: {one.guest.node.name, one.target.name} for one in values["jobs"]}
+    # Links and snapshots are pve02/link1 and 100/NAME.
+    return about.get(finding.subject.partition("/")[0], set())
 
 
 def run_line(runbook: Runbook, resolved: Resolved, given: Iterable[str] = ()) -> str:

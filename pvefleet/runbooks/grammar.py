@@ -22,7 +22,7 @@ _LAB = re.compile(r"<!-- lab\n(.*?)-->\s*", re.DOTALL)
 _SEVERAL = {"if": "when", "before": "before", "after": "after"}
 _ITEMS = (*_SEVERAL, "each", "ask", "human", "within")
 _FENCES = {"sh": "ours", "console": "native"}
-_TEXTS, _CODES = ("when", "touches", "takes", "for", "next"), ("fits", "unless")
+_TEXTS, _CODES = ("when", "touches", "takes", "for", "next"), ("fits", "unless", "causes")
 
 
 def read(text: str, *, name: str, language: str, file: str) -> Runbook:
@@ -57,6 +57,7 @@ def read(text: str, *, name: str, language: str, file: str) -> Runbook:
         parameters=tuple(_parameters(table)),
         fits=table.texts("fits"),
         unless=table.texts("unless"),
+        causes=table.texts("causes"),
         clusters=table.text("for"),
         then=table.text("next"),
         lab=head.lab,

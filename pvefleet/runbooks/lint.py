@@ -43,7 +43,8 @@ def sample_values(cluster: str, entries: Sequence[NodeEntry]) -> dict[str, Any]:
 
 def mistakes(runbook: Runbook, values: Mapping[str, Any], read: Read, guests: Collection[str] | None) -> Iterator[str]:
     """Yield what is wrong with one file; *guests* are the numbers that there are, or None where nobody knows."""
-    for code in (*runbook.fits, *runbook.unless, *(code for one in runbook.parameters for code in one.codes)):
+    of_parameters = (code for one in runbook.parameters for code in one.codes)
+    for code in (*runbook.fits, *runbook.unless, *runbook.causes, *of_parameters):
         if not any(kind.startswith(code) for kind in CATALOGUE):
             yield f"{runbook.file}: there is no finding {code}"
     try:
@@ -105,7 +106,7 @@ def _native(step: FilledStep) -> tuple[NativeCommand, ...]:
 def differences(one: Runbook, other: Runbook) -> Iterator[str]:
     """Yield where a translation would do something else than the runbook."""
     if _front(one) != _front(other):
-        yield f"{other.file}: its parameters, fits, unless, for or next are not those of {one.name}.md"
+        yield f"{other.file}: its parameters, fits, unless, causes, for or next are not those of {one.name}.md"
     if len(one.steps) != len(other.steps):
         yield f"{other.file}: it has {len(other.steps)} steps, and {one.name}.md has {len(one.steps)}"
         return
@@ -116,7 +117,7 @@ def differences(one: Runbook, other: Runbook) -> Iterator[str]:
 
 def _front(runbook: Runbook) -> object:
     parameters = [(one.name, one.kind, one.codes, one.default.text) for one in runbook.parameters]
-    return parameters, runbook.fits, runbook.unless, runbook.clusters.text, runbook.then.text
+    return parameters, runbook.fits, runbook.unless, runbook.causes, runbook.clusters.text, runbook.then.text
 
 
 def _deeds(step: WrittenStep) -> object:

@@ -31,12 +31,14 @@ from pvefleet.runbooks.filling import is_for
 from pvefleet.runbooks.lab_command import RehearsalLab, lab_in
 from pvefleet.runbooks.library_command import ENGLISH, in_language, named
 from pvefleet.runbooks.report import RehearsalReport, TimedStep
-from pvefleet.runbooks.run_command import run
+from pvefleet.runbooks.run_command import begin
 from pvefleet.runbooks.run_report import awaited, filled_of
 from pvefleet.runbooks.twin import twin
 from pvefleet.status.check_command import checked
 from pvefleet.views.present import present_aside
 
+_LONGEST = 600.0
+"""Seconds that a step is waited for. A cluster may copy its data for a day; on a lab that means it hangs."""
 _SETTLES = 90.0
 _PAUSE = 2.0
 _FAILED_JOBS = (REPLICATION_KEEPS_FAILING, REPLICATION_FAILED)
@@ -116,7 +118,8 @@ def rehearse_on(lab: RehearsalLab, name: str, state: Broken) -> tuple[RehearsalR
     """Follow a runbook on a broken lab, as a person would who says yes and types what is asked for."""
     options = ChangeOptions(yes=True)
     with lab.fleet() as fleet:
-        report = run(fleet, lab.commands, name, settings=state.settings, language=ENGLISH, options=options)
+        look = looked_at(fleet, name, state.settings, ENGLISH)
+        report = begin(fleet, lab.commands, replace(look, runbook=look.runbook.hurried(_LONGEST)), options)
         assert isinstance(report, RunReport)
         here = site_of(replace(fleet, nodes=()))
         (header,) = (one.header for one in _journals(here) if one.header.id == report.id)

@@ -19,7 +19,7 @@ from pvefleet.engine.copies import Known, KnownRun
 from pvefleet.engine.journal import FORMAT, RUNBOOK, TAKEN, Header, last_epoch
 from pvefleet.engine.logbook import Logbook
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.runbooks.command import looked_at
+from pvefleet.runbooks.command import Look, looked_at
 from pvefleet.runbooks.following import Follower
 from pvefleet.runbooks.lint import command_mistakes
 from pvefleet.runbooks.parameters import require_all
@@ -35,7 +35,11 @@ def run(
     fleet: Fleet, commands: OwnCommands, name: str, *, settings: Sequence[str], language: str, options: ChangeOptions
 ) -> RunReport | RunbookReport:
     """Fill a runbook in, show it, ask, and follow it as far as it goes; with ``--plan`` return it as it is shown."""
-    look = looked_at(fleet, name, settings, language)
+    return begin(fleet, commands, looked_at(fleet, name, settings, language), options)
+
+
+def begin(fleet: Fleet, commands: OwnCommands, look: Look, options: ChangeOptions) -> RunReport | RunbookReport:
+    """Do the same for one that has been looked at."""
     resolved = look.resolved()
     require_all(look.runbook, resolved)
     report = look.report(resolved)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from pvefleet.core.errors import UsageError
@@ -86,6 +86,7 @@ class Runbook:
         touches: what it can cost, and whom.
         takes: how long it usually takes.
         fits, unless: codes of findings, or their beginnings: it is offered with one of these, and none of those.
+        causes: those of findings that may follow, on the same node, from what it mends: it comes before their runbooks.
         clusters: an expression that says which clusters it is for; what the file calls ``for``.
         then: the command that usually follows it.
         lab: what breaks a lab for it.
@@ -103,6 +104,11 @@ class Runbook:
     parameters: tuple[Parameter, ...] = ()
     fits: tuple[str, ...] = ()
     unless: tuple[str, ...] = ()
+    causes: tuple[str, ...] = ()
     clusters: Piece = Piece()
     then: Piece = Piece()
     lab: Piece = Piece()
+
+    def hurried(self, seconds: float) -> Runbook:
+        """Return it with no step that waits longer."""
+        return replace(self, steps=tuple(replace(one, within=min(one.within, seconds)) for one in self.steps))

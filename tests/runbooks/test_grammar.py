@@ -154,3 +154,9 @@ def test_a_value_begins_no_other_command() -> None:
 def test_what_is_set_has_to_exist(setting: dict[str, str], said: str) -> None:
     with pytest.raises(UsageError, match=said):
         filled(written("## a\n", NODE), setting)
+
+
+def test_in_a_rehearsal_no_step_waits_for_a_day() -> None:
+    runbook = written("## a\n- human: Wait.\n- within: 86400\n## b\n- human: Look.\n- within: 10\n")
+
+    assert [one.within for one in filled(runbook.hurried(600)).steps] == [600, 10]

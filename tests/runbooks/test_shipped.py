@@ -16,6 +16,7 @@ from tests.support.drain_stage import inhabited, with_ceph
 from tests.support.fleets import fleet_of
 from tests.support.forked import Ran, pvefleet
 from tests.support.rehearsing import SHIPPED
+from tests.support.replication_world import ReplicationWorld
 from tests.support.runbooks import FRONT, with_a_dead_node
 from tests.support.world import World
 
@@ -42,6 +43,24 @@ def test_a_dead_node_comes_before_what_follows_from_it() -> None:
         "fab runbook.run lost-node --set node=pve03",
         "fab runbook.run ceph-dead-host --set node=pve03",
     ]
+
+
+@pytest.mark.parametrize(
+    ("full", "order"),
+    [
+        ("pve01", ["disk-full", "replication-broken"]),
+        ("pve02", ["disk-full", "replication-broken"]),
+        ("pve03", ["replication-broken", "disk-full"]),
+    ],
+)
+@pytest.mark.parametrize("fails", [1, 5])
+def test_a_full_pool_comes_before_a_job_that_has_an_end_there(full: str, order: list[str], fails: int) -> None:
+    world = ReplicationWorld(3)
+    world.job("100-0", "pve02", tried=60, fails=fails, error="out of space")
+    pool = "Name Type Status Total Used Available %\ntank zfspool active 1000 990 10 99.00%\n"
+    world[full].overrides["room-storages"] = (0, pool, "")
+
+    assert [one.split()[2] for one in offered(world)] == order
 
 
 def test_lost_quorum_has_one_for_each_kind_of_cluster() -> None:
