@@ -1,6 +1,6 @@
 """How the tests are run: what every change waits for, and all of them in parts of about ten minutes on two cores.
 
-``python -m tests.parts usual`` is ``make test``; without a word it runs the parts, with ``3`` one of them, and with
+``python -m tests.parts usual`` is ``make test``; without a word it runs all parts, with ``3`` one of them, and with
 ``count`` it says how many there are. All run, whichever fails.
 
 Labs wait for corosync much of the time. What needs none runs beside them, with the processor time that they leave;
@@ -15,6 +15,7 @@ import os
 import signal
 import subprocess
 import sys
+from collections import Counter
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -60,7 +61,7 @@ class Part:
         """Pytest's arguments."""
         only = ("-k", " or ".join(self.only)) if self.only else ()
         others = [file for part in PARTS if part is not self for file in part.files if file not in self.files]
-        return (*self.options, *only, *self.files, *(f"--ignore={file}" for file in others if self in PARTS))
+        return (*self.options, *only, *self.files, *(f"--ignore={file}" for file in others if self not in USUAL))
 
     @property
     def on_labs(self) -> bool:
@@ -159,6 +160,16 @@ PARTS: tuple[Part, ...] = (
 )
 
 
+def _together(options: tuple[str, ...]) -> Part:
+    numbers, parts = zip(*((at, part) for at, part in enumerate(PARTS, 1) if part.options == options), strict=True)
+    files = dict.fromkeys(file for part in parts for file in part.files)
+    return Part(f"of all tests: part {', '.join(map(str, numbers))}", tuple(files), options)
+
+
+WHOLE = tuple(_together(options) for options, _ in Counter(part.options for part in PARTS).most_common())
+"""All parts, those in one run that are run alike: at the end of each run a lab waits for the other's last test."""
+
+
 def _with_mark(mark: str) -> tuple[str, ...]:
     """The files that have it: to look into no others takes seconds less."""
     files = [path for path in sorted((ROOT / "tests").rglob("test_*.py")) if path.parent.name != "architecture"]
@@ -248,7 +259,7 @@ def main(asked: Sequence[str]) -> int:
     if unknown := [word for word in asked if word not in every]:
         print(f"no part {', '.join(unknown)}: there are 1 to {len(PARTS)}", file=sys.stderr)
         return 2
-    return 0 if run_all([PARTS[int(word) - 1] for word in asked or every]) else 1
+    return 0 if run_all([PARTS[int(word) - 1] for word in asked] or WHOLE) else 1
 
 
 if __name__ == "__main__":

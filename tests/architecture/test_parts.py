@@ -12,7 +12,7 @@ from itertools import chain
 
 import pytest
 
-from tests.parts import BEYOND_STORIES, PARTS, ROOT, USUAL, Part, main
+from tests.parts import BEYOND_STORIES, PARTS, ROOT, USUAL, WHOLE, Part, main
 
 _COLLECT = """
 import json, sys, pytest
@@ -35,8 +35,9 @@ def serial(part: Part) -> tuple[str, ...]:
     return (*options[:workers], *options[workers + options[workers:].index("--dist") + 2 :])
 
 
-def test_every_test_on_a_lab_is_in_one_part() -> None:
-    parts = (serial(part) for part in PARTS if part.on_labs)
+@pytest.mark.parametrize("runs", [PARTS, WHOLE], ids=["one by one", "together"])
+def test_every_test_on_a_lab_is_in_one_part(runs: Sequence[Part]) -> None:
+    parts = (serial(part) for part in runs if part.on_labs)
     every, *by_part = collected(("-m", BEYOND_STORIES, "tests/lab", "tests/fleet", "tests/system"), *parts)
     found = Counter(chain(*by_part))
 
