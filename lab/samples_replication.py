@@ -20,11 +20,11 @@ timeout 60 sh -c 'until [ -s /etc/pve/nodes/{node}/ssh_known_hosts ]; do sleep 0
 }}"""
 # What one node writes there, another sees a moment later.
 _GUEST = "timeout 60 sh -c 'until ls /etc/pve/nodes/*/*/{guest}.conf >/dev/null 2>&1; do sleep 0.1; done'"
-# The scheduler may be at it already, and holds the guest's lock as long: then its run is as good as one of ours.
+# The scheduler may have run it in this very second. Then ours fails for its snapshot's name, and the job counts as
+# failing until another run has ended well.
 _RUN = """
 for try in $(seq 30); do
     said=$(pvesr run --id {job} 2>&1) && exit 0
-    grep -q '"{guest}":{{[^}}]*"last_sync":[1-9]' /var/lib/pve-manager/pve-replication-state.json && exit 0
     sleep 0.5
 done
 echo "$said" >&2
@@ -91,7 +91,7 @@ def on_node(spec: LabSpec, number: int) -> list[str]:
         if owner.get(job.guest) == number:
             target = spec.members[(number + job.target) % spec.nodes].name
             lines += [_KEYS.format(node=name) for name in (spec.members[number].name, target)]
-            lines.append(f"({_RUN.format(job=job.id, guest=job.guest)})")
+            lines.append(f"({_RUN.format(job=job.id)})")
     return lines
 
 
