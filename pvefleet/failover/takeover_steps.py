@@ -36,8 +36,24 @@ _MOVE_SECONDS = 5.0
 VIEWS_SECONDS = 15.0
 """Until every node sees what was done in /etc/pve."""
 _ROLLBACK_SECONDS = 60.0
+_LOCK_SECONDS = 135
+"""A lock in /etc/pve that nobody touches is given up after 120."""
 
-_SWITCH = 'verb=$1; shift; for job; do pvesr "$verb" "$job" || failed=1; done; exit ${failed:-0}'
+# Every node's scheduler takes the lock of replication.cfg once a minute. One that has died then, or lost quorum, has
+# left it behind.
+_SWITCH = f"""\
+verb=$1 end=$(($(date +%s) + {_LOCK_SECONDS}))
+shift
+for job; do
+  until said=$(pvesr "$verb" "$job" 2>&1); do
+    case $said in *"got lock request timeout"*) [ "$(date +%s)" -lt "$end" ] && sleep 1 && continue ;; esac
+    echo "$said" >&2
+    failed=1
+    break
+  done
+done
+exit "${{failed:-0}}"
+"""
 
 # One that HA was to let go, and still has, is started by HA alone. What cannot be read proves nothing.
 _HELD = """\
@@ -119,7 +135,7 @@ def switch_step(
             Command(
                 through,
                 ("/bin/sh", "-c", _SWITCH, "pvefleet-jobs", verb, *jobs),
-                COMMAND_SECONDS * len(jobs),
+                _LOCK_SECONDS + COMMAND_SECONDS * len(jobs),
                 note=f"pvesr {verb} {' '.join(jobs)}",
             ),
         ),

@@ -207,6 +207,19 @@ def said(report: RunReport) -> str:
     return "; ".join(step.why for step in report.steps if step.why)
 
 
+@pytest.mark.parametrize(("tries", "state"), [(13, RunState.DONE), (14, RunState.STUCK)])
+def test_the_lock_of_the_jobs_is_waited_for_as_long_as_a_dead_node_can_have_it(
+    stage: FailoverStage, tries: int, state: RunState
+) -> None:
+    stage.jobs_locked_for(tries)
+
+    report = start(stage.process("one"))
+
+    assert report.state is state
+    assert ("got lock request timeout" in said(report)) == (state is RunState.STUCK)
+    assert bool(stage.runs) == (state is RunState.DONE)
+
+
 ONE_FAILS = {
     "zfs rollback .*vm-100-": "100 stays on pve02: it is busy (exit 1)",
     "mv -n .*/100.conf": "100 stays on pve02: its configuration did not move: it is busy (exit 1)",
