@@ -85,15 +85,17 @@ def _system(*names: str) -> tuple[str, ...]:
 
 _EDITS, _STEPS = _system("faults_in_edits"), _system("killed_at_every_step")
 _BOOKS = _system("every_runbook")
-_OF_CLUSTERS = tuple(f"tests/{room}" for room in ("joining", "corosync", "certificates", "evidence", "engine"))
+_OF_CLUSTERS = tuple(f"tests/{room}" for room in ("joining", "certificates", "evidence", "engine"))
 _OF_GUESTS = tuple(f"tests/{room}" for room in ("guests", "snapshots", "replication", "failover", "views"))
 PARTS: tuple[Part, ...] = (
     Part("the lab behaves as Proxmox VE does", ("tests/lab", "tests/fleet")),
     Part("reports, guests and replication, also with nodes dead, cut off, frozen or hung", ("tests/system",)),
     Part(
-        "corosync restarted and changed, with faults and under HA; votes set by hand",
-        _system("corosync_changes", "expected", "faults_in_restarts", "restart_under_ha", "runs"),
+        "HA with its rules and fencing; nodes switched on; the page for an emergency",
+        _system("ha", "ha_recover", "ha_rules", "ha_groups", "ha_guests", "power_on", "emergency_page"),
     ),
+    Part("corosync changed, with faults; votes set by hand", _system("corosync_changes", "expected")),
+    Part("corosync restarted, with faults and under HA", _system("faults_in_restarts", "restart_under_ha", "runs")),
     Part("clusters that grow and shrink", _system("join", "preflight", "qdevice", "removal", "two_nodes", "wizard")),
     Part("a fault while a link is tested, a node refreshed, or votes lowered", _system("faults_in_changes"), WAITING),
     Part("a fault while an edit of corosync.conf is staged", _EDITS, WAITING, ("stage", "arm", "disk_that")),
@@ -107,32 +109,33 @@ PARTS: tuple[Part, ...] = (
     ),
     Part("changes on five nodes, undisturbed and killed", _system("five_nodes"), BY_TEST),
     Part(
-        "snapshots, on every storage and by hundreds; the package, the single file and the agent",
+        "snapshots, on every storage and by hundreds",
         _system("snapshots", "snapshots_by_storage", "snapshots_cut_off", "many_snapshots", "nightly_snapshots")
-        + _system("rollback", "package", "bundle", "agent"),
+        + _system("rollback"),
     ),
+    Part("the package, the single file and the agent", _system("package", "bundle", "agent")),
+    Part("a fault while a node is drained", _system("drain_faults"), BY_TEST),
     Part(
-        "drains, reboots and updates, with faults and with Ceph",
-        _system("drain_faults", "maintenance", "maintenance_ceph", "moving_many", "site_power", "update"),
+        "drains, reboots and updates, also with Ceph",
+        _system("maintenance", "maintenance_ceph", "moving_many", "site_power", "update"),
         BY_TEST,
     ),
-    Part("HA's commands on Proxmox VE 8, 9.0 and mixed", _system("ha_releases", "ha_disarm_old"), BY_TEST),
+    Part("HA's commands on Proxmox VE 8, 9.0 and mixed", _system("ha_releases"), BY_TEST),
+    Part("HA disarmed where Proxmox VE has no command for it", _system("ha_disarm_old"), BY_TEST),
     Part(
         "joins killed at every moment, in memory",
         ("tests/joining/test_join.py", "tests/joining/test_join_with_a_qdevice.py"),
         MOMENTS,
     ),
-    Part(
-        "other changes of a cluster killed at every moment, in memory",
-        _OF_CLUSTERS,
-        MOMENTS,
-    ),
+    Part("changes of corosync killed at every moment, in memory", ("tests/corosync",), MOMENTS),
+    Part("other changes of a cluster killed at every moment, in memory", _OF_CLUSTERS, MOMENTS),
     Part(
         "changes of guests killed at every moment, in memory",
         _OF_GUESTS,
         MOMENTS,
     ),
-    Part("drains, reboots and changes of HA killed at every moment, in memory", ("tests/drain", "tests/ha"), MOMENTS),
+    Part("drains and reboots killed at every moment, in memory", ("tests/drain",), MOMENTS),
+    Part("changes of HA killed at every moment, in memory", ("tests/ha",), MOMENTS),
     Part(
         "a million mutations of what the parsers read",
         ("tests/parsers",),
