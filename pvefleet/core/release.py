@@ -1,3 +1,3 @@
 """Which pvefleet this is."""
 
-VERSION = "0.2.0.dev0"
+VERSION = "0.3.0.dev0"

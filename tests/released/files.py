@@ -8,13 +8,18 @@ import sys
 from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 from pvefleet.app.change import ChangeOptions
+from pvefleet.core.fingerprint import ClusterFingerprint
 from pvefleet.fleet.inventory import load
 from pvefleet.replication.replication_jobs_command import apply
+from pvefleet.runbooks.proofs_command import rehearsed
 from pvefleet.status.waivers_command import load_waivers
 from pvefleet.wizards.cluster_command import wizard
+from pvefleet.wizards.command import answers_of
+from pvefleet.wizards.ha_report import HaAnswers
 from tests.support.fleets import fleet_of
 from tests.support.world import World
 
@@ -22,6 +27,7 @@ ROOT = Path(__file__).resolve().parents[2]
 RELEASES = ROOT / "tests/fixtures/released"
 KEPT = sorted(RELEASES.iterdir())
 """What is kept of each release."""
+REHEARSED_CLUSTER = ClusterFingerprint(authkey="a" * 64)
 
 
 def _hosts(path: Path) -> Any:
@@ -43,6 +49,20 @@ def _answers(path: Path) -> Any:
     return asdict(wizard(fleet_of(world), answers=str(path), language="en", options=ChangeOptions(plan=True)).answers)
 
 
+def _ha_answers(path: Path) -> Any:
+    return asdict(answers_of(fleet_of(World(3)), str(path), HaAnswers, page="docs/ha.md"))
+
+
+def _rehearsals(path: Path) -> Any:
+    proofs = rehearsed(state_in(path.parent), REHEARSED_CLUSTER)
+    return {vmid: asdict(proof) for vmid, proof in proofs.items()}
+
+
+def state_in(directory: Path) -> Any:
+    """Return an environment whose state directory is *directory*."""
+    return SimpleNamespace(state_folder=lambda: directory, timestamp=lambda: "2026-11-21T03:21:04Z")
+
+
 def _replayed(*task: str) -> Callable[[Path], Any]:
     def read(path: Path) -> Any:
         fab = Path(sys.executable).with_name("fab")
@@ -60,6 +80,8 @@ READERS: dict[str, Callable[[Path], Any]] = {
     "waivers.toml": _waivers,
     "jobs.toml": _jobs,
     "answers.toml": _answers,
+    "ha-answers.toml": _ha_answers,
+    "rehearsals": _rehearsals,
     "recording": _replayed("cluster.status"),
     "recorded-logs": _replayed("cluster.logs", "--since", "1h"),
 }

@@ -24,8 +24,14 @@ def lost(before: Any, now: Any, where: str = "") -> Iterator[str]:
         yield f"{where} was {before!r}, is {now!r}"
 
 
-@pytest.mark.parametrize("release", KEPT, ids=lambda path: path.name)
-@pytest.mark.parametrize("name", READERS)
+STORED = [(release, name) for release in KEPT for name in READERS if (release / name).exists()]
+
+
+def test_the_releases_have_a_file_of_every_format() -> None:
+    assert {name for _, name in STORED} == set(READERS)
+
+
+@pytest.mark.parametrize(("release", "name"), STORED, ids=lambda value: getattr(value, "name", value))
 def test_a_file_means_what_it_meant(release: Path, name: str) -> None:
     before = json.loads((release / f"{name}.json").read_text())
 

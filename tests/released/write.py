@@ -21,11 +21,13 @@ from lab.pve.pmxcfs.store import Store
 from pvefleet.engine.backups import program
 from pvefleet.facts import recording
 from pvefleet.facts.section import Section
+from pvefleet.runbooks import proofs_command
+from pvefleet.runbooks.drill import Proof
 from pvefleet.status import logs_command as logs
 from tests.released import offered
 from tests.released.changes import CHANGES
 from tests.released.clusters import certificate
-from tests.released.files import READERS, RELEASES, ROOT, meaning
+from tests.released.files import READERS, REHEARSED_CLUSTER, RELEASES, ROOT, meaning, state_in
 from tests.released.journals import RUN, killed
 from tests.status import test_logs as journals_of_nodes
 
@@ -40,6 +42,7 @@ def write(folder: Path) -> None:
     for name, text in offered.schemas().items():
         _write(folder / f"schemas/{name}.json", text)
     _record(folder)
+    proofs_command.keep(state_in(folder), REHEARSED_CLUSTER, "lost-node", {105: Proof("", 42)})
     for name in READERS:
         _write(folder / f"{name}.json", json.dumps(meaning(folder / name), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as place:

@@ -1,0 +1,108 @@
+"""The recordings, the black box and the runbook of a user that each release stored still open with the same content."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pvefleet.cluster.run import RunState
+from pvefleet.core.errors import ExitCode
+from pvefleet.engine.copies import KnownRun
+from pvefleet.engine.journal import read_entries, read_header
+from pvefleet.runbooks.following import Follower
+from pvefleet.runbooks.run_report import awaited, filled_of, run_report
+from tests.released.files import KEPT
+from tests.released.reports import OWN_RUNBOOK, Result, recorded_reports, replay, unpack
+from tests.released.test_files import lost
+from tests.runbooks.test_following import Room
+
+RECORDED = [(release, name) for release in KEPT for name in recorded_reports(release) if name != OWN_RUNBOOK]
+SHIPPED_RUNBOOKS = ("runbook.list", "runbook.print", "runbook.show")
+"""These reports contain the shipped runbooks, whose steps may change."""
+VERDICT_KEYS = ("findings", "exit_code", "status")
+
+
+def releases_with(name: str) -> pytest.MarkDecorator:
+    releases = [release for release in KEPT if (release / name).exists()]
+    assert releases
+    return pytest.mark.parametrize("release", releases, ids=lambda release: release.name)
+
+
+def without_prose(value: Any) -> Any:
+    """Drop the sentences from a document, because wording may change."""
+    if isinstance(value, dict):
+        return {key: without_prose(item) for key, item in value.items() if not is_prose(item)}
+    return [without_prose(item) for item in value if not is_prose(item)] if isinstance(value, list) else value
+
+
+def is_prose(value: Any) -> bool:
+    return isinstance(value, str) and (not value or " " in value)
+
+
+def assert_same_content(before: Result, now: Result) -> None:
+    """A later version may add keys and findings. The facts, and the faults that were found, stay."""
+    facts = {key: value for key, value in without_prose(before.document).items() if key not in VERDICT_KEYS}
+    assert list(lost(facts, without_prose(now.document))) == []
+    codes_before, codes_now = (
+        {finding["code"] for finding in result.document.get("findings", ())} for result in (before, now)
+    )
+    assert codes_before <= codes_now
+    assert now.exit_code == before.exit_code or (codes_now > codes_before and now.exit_code == ExitCode.WARNING)
+
+
+@pytest.mark.parametrize("release", KEPT, ids=lambda release: release.name)
+def test_every_report_of_a_release_has_a_recording(release: Path) -> None:
+    tasks = (release / "tasks.txt").read_text().splitlines()
+
+    assert {line.split()[0] for line in tasks if " --record:" in line} <= set(recorded_reports(release))
+
+
+@pytest.mark.parametrize(("release", "name"), RECORDED, ids=lambda value: getattr(value, "name", value))
+def test_a_recording_replays_with_the_same_content(release: Path, name: str, tmp_path: Path) -> None:
+    before = unpack(release, name, tmp_path)
+
+    now = replay(before.argv, "--replay", tmp_path / name)
+
+    if name in SHIPPED_RUNBOOKS:
+        assert (now.exit_code, now.document["kind"]) == (before.exit_code, before.document["kind"])
+    else:
+        assert_same_content(before, now)
+
+
+@releases_with(f"{OWN_RUNBOOK}.md")
+def test_every_template_value_renders_as_in_the_release(release: Path, tmp_path: Path) -> None:
+    before = unpack(release, OWN_RUNBOOK, tmp_path)
+
+    now = replay(before.argv, "--replay", tmp_path / OWN_RUNBOOK)
+
+    assert now.exit_code == ExitCode.OK
+    assert now.document["runbook"]["intro"] == before.document["runbook"]["intro"]
+    assert list(lost(without_prose(before.document["runbook"]), without_prose(now.document["runbook"]))) == []
+    assert native_commands(now) == native_commands(before) != []
+
+
+def native_commands(result: Result) -> list[str]:
+    return [command["line"] for step in result.document["runbook"]["steps"] for command in step["native"]]
+
+
+@releases_with("black-box")
+def test_a_black_box_opens_with_the_same_content(release: Path) -> None:
+    before = Result(**json.loads((release / "black-box.json").read_text()))
+
+    assert_same_content(before, replay(before.argv, "--offline", release / "black-box/blackbox.zip"))
+
+
+@releases_with("runbook-run")
+def test_a_paused_runbook_resumes_after_its_completed_steps(release: Path) -> None:
+    header = read_header((release / "runbook-run/header").read_text())
+    entries = read_entries((release / "runbook-run/journal").read_text())
+    (confirmation,) = filter(None, map(awaited, run_report(KnownRun(header, tuple(entries))).steps))
+    surroundings = Room(person=False)
+
+    state = Follower(filled_of(header).steps, entries, surroundings, confirmation).follow()
+
+    assert (confirmation, state) == ("4 done", RunState.DONE)
+    assert surroundings.given == ["uptime", "uptime"]

@@ -1,0 +1,93 @@
+"""Stores what a release writes on a cluster: a recording of every report, a black box and the run of a runbook.
+
+``python -m tests.released.write_on_lab NAME CHECKOUT`` starts a lab, runs the tasks of CHECKOUT on it, and adds the
+results to tests/fixtures/released/NAME. Run ``tests.released.write`` first: its list of tasks decides what is recorded.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+import sys
+import tarfile
+import tempfile
+from dataclasses import asdict
+from pathlib import Path
+
+from lab.client import Lab
+from tests.released.files import RELEASES
+from tests.released.reports import ARCHIVE, OWN_RUNBOOK, replay, run_fab
+
+_ARGUMENTS = {
+    "cluster.logs": ["--since", "1h", "--lines", "50"],
+    "ha.what-if": ["--lost", "pve02"],
+    "runbook.print": ["lost-node", "--set", "node=pve03"],
+    "runbook.show": ["lost-node", "--set", "node=pve03"],
+}
+_AWAIT_HA_GUEST = "until ha-manager status | grep -q 'vm:100 .*started'; do sleep 1; done; sleep 5"
+_AGENT = "/var/lib/pvefleet/agent"
+_BLACK_BOX = ("blackbox.zip", "last-seen/pve03.json", "peers.json")
+
+
+def write(release: Path, checkout: Path) -> None:
+    """Run the release on a new lab and store its files."""
+    tasks = (release / "tasks.txt").read_text().splitlines()
+    with tempfile.TemporaryDirectory() as temporary:
+        work = Path(temporary)
+        lab = Lab.up(work / "lab", block=91, tied=True)
+        try:
+            assert lab.exec("pve02", ("sh", "-c", _AWAIT_HA_GUEST), timeout=120)[0] == 0
+            env = {"PVEFLEET_HOSTS": str(lab.hosts_toml), "PVEFLEET_STATE": str(work / "state")}
+            _record_reports(release, checkout, env, [line.split()[0] for line in tasks if " --record:" in line])
+            if "fab runbook.run NAME" in tasks:
+                _pause_runbook(release, checkout, env)
+            if "fab node.install" in tasks:
+                _copy_black_box(release, checkout, env, lab)
+        finally:
+            lab.down()
+
+
+def _record_reports(release: Path, checkout: Path, env: dict[str, str], tasks: list[str]) -> None:
+    snapshot = json.loads(run_fab(checkout, "snapshot.list", "--guests", "100", "--json", env=env).stdout)["guests"][0][
+        "snapshots"
+    ]
+    arguments = {**_ARGUMENTS, "snapshot.config": ["100", snapshot[0]["name"]]}
+    commands = {task: [task, *arguments.get(task, [])] for task in tasks}
+    if (runbook := release / f"{OWN_RUNBOOK}.md").exists():
+        commands[OWN_RUNBOOK] = ["runbook.show", str(runbook)]
+    with tempfile.TemporaryDirectory() as temporary, tarfile.open(release / ARCHIVE, "w:xz") as archive:
+        for name, argv in commands.items():
+            recording, result = Path(temporary, name), Path(temporary, f"{name}.json")
+            ran = run_fab(checkout, *argv, "--record", recording, env=env)
+            assert ran.returncode in (0, 4, 5), ran
+            text = json.dumps(asdict(replay(argv, "--replay", recording, checkout=checkout)), indent=1)
+            result.write_text(text.replace(str(release), "RELEASE").replace(str(checkout), "CHECKOUT"))
+            archive.add(recording, recording.name)
+            archive.add(result, result.name)
+
+
+def _pause_runbook(release: Path, checkout: Path, env: dict[str, str]) -> None:
+    """Follow the user's runbook up to its first manual step."""
+    ran = run_fab(checkout, "runbook.run", release / f"{OWN_RUNBOOK}.md", "--yes", env=env)
+    assert "Inspect the rack" in ran.stdout + ran.stderr, ran
+    (header,) = Path(env["PVEFLEET_STATE"]).rglob("header")
+    (release / "runbook-run").mkdir()
+    for name in ("header", "journal"):
+        shutil.copy(header.with_name(name), release / "runbook-run")
+
+
+def _copy_black_box(release: Path, checkout: Path, env: dict[str, str], lab: Lab) -> None:
+    for argv in (["node.install", "--yes"], ["node.record"]):
+        ran = run_fab(checkout, *argv, env=env)
+        assert ran.returncode == 0, ran
+    for name in _BLACK_BOX:
+        code, content, error = lab.exec("pve01", ("cat", f"{_AGENT}/{name}"))
+        assert code == 0, error
+        (release / "black-box" / name).parent.mkdir(parents=True, exist_ok=True)
+        (release / "black-box" / name).write_bytes(content)
+    result = replay(["guest.list"], "--offline", release / "black-box/blackbox.zip", checkout=checkout)
+    (release / "black-box.json").write_text(json.dumps(asdict(result), indent=1) + "\n")
+
+
+if __name__ == "__main__":
+    write(RELEASES / sys.argv[1], Path(sys.argv[2]).resolve())
