@@ -156,6 +156,7 @@ class RawFacts:
     sections: frozenset[Section]
     nodes: tuple[tuple[str, str], ...]
     outcomes: tuple[Outcome[NodeReading], ...]
+    not_recorded: tuple[str, ...] = ()
 
 
 def look_at(
@@ -183,7 +184,7 @@ def assemble(look: RawFacts) -> ClusterFacts:
         _facts(name, pve_name, look.sections, outcome, alike)
         for (name, pve_name), outcome in zip(look.nodes, look.outcomes, strict=True)
     )
-    return ClusterFacts(look.cluster, look.taken_at, nodes, look.clock_limit, look.here)
+    return ClusterFacts(look.cluster, look.taken_at, nodes, look.clock_limit, look.here, not_recorded=look.not_recorded)
 
 
 def _facts(

@@ -185,6 +185,8 @@ class ClusterFacts:
     proofs: tuple[Proof, ...] = ()
     logins: tuple[tuple[str, str], ...] = ()
     qnetd: QnetdFacts | None = None
+    not_recorded: tuple[str, ...] = ()
+    """Names of the sections that a replayed report reads and that its recording does not contain."""
 
     @property
     def seen(self) -> tuple[NodeFacts, ...]:
