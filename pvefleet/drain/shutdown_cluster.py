@@ -22,7 +22,7 @@ from pvefleet.core.words import count, listed
 from pvefleet.drain import ceph_steps, site_checks, site_steps
 from pvefleet.drain.ceph_steps import CephBefore
 from pvefleet.drain.guest_verdicts import SHUT_DOWN
-from pvefleet.drain.startup_order import SiteGuest, start_groups, startup_of
+from pvefleet.drain.startup_order import SiteGuest, start_groups
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -36,6 +36,7 @@ from pvefleet.findings.site import (
     SITE_NODE_SILENT,
 )
 from pvefleet.guests.guest_inventory import CONSOLES, Guest, guest_inventory
+from pvefleet.guests.guest_startup import startup_of
 from pvefleet.ha import disarmed_ha
 from pvefleet.ha.disarm import DisarmHa
 from pvefleet.ha.guest_steps import IGNORED, settings_of

@@ -21,8 +21,6 @@ from pvefleet.guests.guest_lanes import BEGIN_SECONDS, PROGRAMS, PlacedGuest
 
 GUEST_READS = frozenset({Section.GUESTS, Section.TASKS})
 OFF_READS = frozenset({Section.GUESTS, Section.HA, Section.GUEST_MARKS})
-_SHUTDOWN = {"qemu": 180, "lxc": 60}
-"""Seconds that Proxmox VE gives a guest to shut down whose configuration says nothing."""
 _AT_ONCE = 4
 _MARGIN = 120.0
 _START = 300.0
@@ -78,7 +76,7 @@ def shutdown_step(group: StartGroup, boots: Boots, *, force: bool, gate: Sequenc
         apart=True,
         act=commands,
         done=(partial(site_checks.shut_down, guests=guests, boots=boots),),
-        within=_MARGIN + _turns(guests) * max(_patience(guest) for guest in guests),
+        within=_MARGIN + _turns(guests) * max(guest.startup.shutdown_timeout for guest in guests),
         undo=start_step(group, key=key),
         standing=True,
     )
@@ -117,12 +115,8 @@ def _turns(guests: Collection[SiteGuest]) -> int:
     return max(-(-nodes.count(node) // _AT_ONCE) for node in set(nodes))
 
 
-def _patience(guest: SiteGuest) -> int:
-    return _SHUTDOWN[guest.type] if guest.startup.down is None else guest.startup.down
-
-
 def _shutdown(guest: SiteGuest, *, force: bool) -> Command:
-    words = ("--timeout", str(_patience(guest)), *(("--forceStop", "1") if force else ()))
+    words = ("--timeout", str(guest.startup.shutdown_timeout), *(("--forceStop", "1") if force else ()))
     return PlacedGuest(guest.vmid, guest.type, guest.node).command("shutdown", *words, most=_AT_ONCE)
 
 

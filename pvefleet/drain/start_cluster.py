@@ -20,13 +20,14 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.words import count
 from pvefleet.drain import ceph_steps, site_checks, site_steps
 from pvefleet.drain.ceph_steps import CephBefore
-from pvefleet.drain.startup_order import SiteGuest, start_groups, startup_of
+from pvefleet.drain.startup_order import SiteGuest, start_groups
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.failover.checks import sid
 from pvefleet.findings.site import SITE_NODE_SILENT, SITE_NOT_RECORDED
 from pvefleet.guests.guest_inventory import Guest, guest_inventory
+from pvefleet.guests.guest_startup import startup_of
 from pvefleet.ha import disarmed_ha
 from pvefleet.ha.disarm import ArmHa
 from pvefleet.ha.guest_steps import IGNORED, STARTED, settings_of

@@ -7,28 +7,13 @@ node by itself; here a number means the same on all nodes, and one waits for the
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import groupby
 
-from parsers.guest_conf import GuestConf
+from pvefleet.guests.guest_startup import Startup
 from pvefleet.ha.guest_steps import HaSettings
 
 _WITHOUT = "without"
-
-
-@dataclass(frozen=True, slots=True)
-class Startup:
-    """What a guest's configuration says; None for what it does not say.
-
-    Attributes:
-        order: its number.
-        up: seconds that the next ones wait once it has been started.
-        down: seconds that it gets to shut down.
-    """
-
-    order: int | None = None
-    up: int | None = None
-    down: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +24,7 @@ class SiteGuest:
     type: str
     node: str
     name: str = ""
-    startup: Startup = Startup()
+    startup: Startup = field(default_factory=Startup)
     ha: HaSettings | None = None
 
 
@@ -54,16 +39,6 @@ class StartGroup:
     def shown(self) -> str:
         """What a plan calls them, behind their number."""
         return "without an order" if self.name == _WITHOUT else f"of order {self.name}"
-
-
-def startup_of(conf: GuestConf | None) -> Startup:
-    """Return what a configuration says; a mere number is the order."""
-    found: dict[str, int] = {}
-    for part in ((conf.get("startup") if conf else None) or "").split(","):
-        key, _, value = part.strip().rpartition("=")
-        if value.isdecimal():
-            found[key or "order"] = int(value)
-    return Startup(found.get("order"), found.get("up"), found.get("down"))
 
 
 def start_groups(guests: Iterable[SiteGuest]) -> tuple[StartGroup, ...]:

@@ -140,7 +140,7 @@ def test_it_is_stopped_only_if_that_is_asked_for(stage: SiteStage) -> None:
     run(stage, ShutdownCluster(nodes=NODES, stop_rest=True))
 
     assert [line for _, line in stage.asked if line.startswith("pct")] == [
-        "pct shutdown 102 --timeout 60 --forceStop 1"
+        "pct shutdown 102 --timeout 180 --forceStop 1"
     ]
 
 
