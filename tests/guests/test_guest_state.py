@@ -1,0 +1,219 @@
+"""The shared verification of guests: what passes, what fails at once, what is waited for, and what is unknown."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import ClassVar
+
+import pytest
+
+from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.verdict import Verdict
+from pvefleet.core.errors import ExitCode
+from pvefleet.core.finding import Finding
+from pvefleet.engine import copies, planning, runs
+from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Section
+from pvefleet.guests import guest_state
+from pvefleet.guests.guest_state import GuestPromise, guests_as_promised, verification_step
+from tests.support.ha_world import HaWorld
+from tests.support.stage import Stage
+from tests.support.world import NOW
+
+RUNNING = GuestPromise(100, "qemu", running=True)
+ON_PVE02 = GuestPromise(100, "qemu", running=True, node="pve02")
+STOPPED = GuestPromise(100, "qemu", running=False)
+TIMED_OUT = (124, "", "")
+
+
+def judge(world: HaWorld, *promises: GuestPromise) -> Verdict:
+    return guests_as_promised(world.facts(*guest_state.READS), promises=promises)
+
+
+def with_vm(status: str = "running") -> HaWorld:
+    world = HaWorld()
+    world["pve02"].vms[100] = status
+    return world
+
+
+def with_ha_vm(**options: object) -> HaWorld:
+    world = HaWorld()
+    world.add("vm:100", "pve02", **options)  # type: ignore[arg-type]
+    return world
+
+
+@pytest.mark.parametrize(
+    ("world", "promise"),
+    [
+        (with_vm(), RUNNING),
+        (with_vm(), ON_PVE02),
+        (with_vm("stopped"), STOPPED),
+        (with_ha_vm(), ON_PVE02),
+        (with_ha_vm(state="freeze"), ON_PVE02),
+        (with_ha_vm(state=None, wanted="ignored"), ON_PVE02),
+        (with_ha_vm(state="stopped", wanted="disabled", running=False), STOPPED),
+    ],
+)
+def test_a_guest_in_its_promised_state_passes(world: HaWorld, promise: GuestPromise) -> None:
+    assert judge(world, promise).met
+
+
+def test_an_unresponsive_node_that_does_not_own_the_guest_does_not_matter() -> None:
+    world = with_vm()
+    world.kill("pve03")
+
+    assert judge(world, ON_PVE02).met
+
+
+@pytest.mark.parametrize(
+    ("status", "promise", "reason"),
+    [
+        ("stopped", RUNNING, "VM 100 is stopped on pve02, expected running"),
+        ("running", STOPPED, "VM 100 is running on pve02, expected stopped"),
+        ("running", GuestPromise(100, "qemu", True, "pve01"), "VM 100 is running on pve02, expected running on pve01"),
+    ],
+)
+def test_a_non_ha_guest_in_another_state_fails_after_a_second_poll(
+    status: str, promise: GuestPromise, reason: str
+) -> None:
+    assert judge(with_vm(status), promise) == Verdict(False, reason, final=True, twice=True)
+
+
+def test_ha_error_fails_at_once_even_while_another_guest_migrates() -> None:
+    world = with_ha_vm(state="error", running=False)
+    world.add("ct:101", "pve02", state="migrate", service={"target": "pve01"})
+
+    verdict = judge(world, GuestPromise(101, "lxc", running=True), RUNNING)
+
+    assert (verdict.met, verdict.final, verdict.twice) == (False, True, False)
+    assert verdict.why.startswith(
+        "VM 100 is stopped on pve02, expected running (HA state: error). To recover it: fab ha.recover 100; CT 101"
+    )
+
+
+@pytest.mark.parametrize(
+    ("world", "promise", "reason"),
+    [
+        (with_ha_vm(state="migrate", service={"target": "pve01"}), RUNNING, "HA state: migrate to pve01"),
+        (with_ha_vm(running=False), RUNNING, "HA state: starting"),
+        (with_ha_vm(state=None), RUNNING, "the CRM has not picked up"),
+        (with_ha_vm(on="pve03"), RUNNING, "HA state: started on pve02"),
+        (with_ha_vm(wanted="stopped"), RUNNING, "requested state: stopped"),
+        (with_ha_vm(state="stopped", running=False), STOPPED, "requested state: started"),
+        (with_ha_vm(state="error", wanted="disabled", running=False), STOPPED, "HA state: error"),
+    ],
+)
+def test_a_guest_that_ha_is_about_to_change_is_waited_for(world: HaWorld, promise: GuestPromise, reason: str) -> None:
+    verdict = judge(world, promise)
+
+    assert (verdict.met, verdict.final) == (False, False)
+    assert reason in verdict.why
+
+
+@pytest.mark.parametrize(("status", "promise"), [("running", RUNNING), ("stopped", STOPPED)])
+@pytest.mark.parametrize("source", ["node", "guest-processes", "ha-files"])
+def test_an_unread_source_is_neither_success_nor_failure(source: str, status: str, promise: GuestPromise) -> None:
+    world = with_vm(status)
+    if source == "node":
+        world.kill("pve02")
+    for node in world.nodes.values():
+        node.overrides[source] = TIMED_OUT
+
+    verdict = judge(world, promise)
+
+    assert (verdict.met, verdict.final) == (False, False)
+    assert "unknown" in verdict.why or "could not be read" in verdict.why
+
+
+@pytest.mark.parametrize(("status", "promise"), [("running", RUNNING), ("stopped", STOPPED)])
+def test_a_process_on_another_node_breaks_the_promise(status: str, promise: GuestPromise) -> None:
+    world = with_vm(status)
+    world["pve03"].ghosts.add(100)
+
+    verdict = judge(world, promise)
+
+    assert not verdict.met
+    assert "a process of the guest runs on pve03" in verdict.why
+
+
+def test_many_failed_guests_are_all_named() -> None:
+    world = HaWorld()
+    world["pve02"].vms = dict.fromkeys(range(100, 108), "stopped")
+
+    verdict = judge(world, *(GuestPromise(vmid, "qemu", running=True) for vmid in range(100, 108)))
+
+    assert verdict.why.endswith("also not as planned: VM 105, VM 106, VM 107")
+
+
+def test_a_journal_without_promises_gets_no_step() -> None:
+    assert verification_step(()) == ()
+
+
+@dataclass(frozen=True, slots=True)
+class Verify(Procedure[GuestPromise]):
+    """A procedure that consists of the verification alone."""
+
+    name: ClassVar[str] = "test.verify"
+    reads: ClassVar[frozenset[Section]] = guest_state.READS
+    premise_type: ClassVar[type[GuestPromise]] = GuestPromise
+
+    @property
+    def summary(self) -> str:
+        return "verify VM 100"
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        return iter(())
+
+    def premise(self, facts: ClusterFacts) -> GuestPromise:
+        return GuestPromise(100, "qemu", running=True, node="pve01")
+
+    def lanes(self, premise: GuestPromise) -> Iterator[Lane]:
+        yield Lane(verification_step((premise,)))
+
+
+def run(folder: Path, world: HaWorld, *events: tuple[float, Callable[[], None]]) -> tuple[Stage, RunReport]:
+    stage = Stage(folder, world, lambda *_: None)
+    for seconds, event in events:
+        stage.later(seconds, event)
+    site = stage.process("one").site()
+    return stage, runs.start(planning.plan(Verify(), site.observe(Verify.reads), ()), site, "20261121-032104-0001")
+
+
+def set_service(world: HaWorld, **entry: object) -> None:
+    world.ha.manager["service_status"]["vm:100"] = {"uid": "uid100", **entry}
+
+
+@pytest.mark.parametrize("begins_after", [0.0, 20.0])
+def test_the_step_waits_beyond_its_timeout_while_ha_migrates(begins_after: float, tmp_path: Path) -> None:
+    world = with_ha_vm()
+
+    def arrive() -> None:
+        world["pve01"].vms[100] = world["pve02"].vms.pop(100)
+        set_service(world, node="pve01", state="started", running=1)
+
+    begin = (begins_after, lambda: set_service(world, node="pve02", state="migrate", target="pve01"))
+    _, report = run(tmp_path, world, begin, (7 * guest_state.TIMEOUT, arrive))
+
+    assert report.state is RunState.DONE
+
+
+def test_the_step_stops_waiting_when_ha_sets_error_and_releases_the_lease(tmp_path: Path) -> None:
+    world = with_ha_vm(state="migrate", service={"target": "pve01"})
+
+    stage, report = run(tmp_path, world, (30.0, lambda: set_service(world, node="pve02", state="error")))
+
+    assert report.exit_code is ExitCode.NEEDS_HANDS
+    assert "HA state: error" in report.steps[-1].why
+    assert stage.now - NOW < guest_state.TIMEOUT
+    assert not copies.look(stage.process("two").site()).leases
+
+
+def test_the_step_fails_after_its_timeout_if_ha_leaves_the_guest_on_another_node(tmp_path: Path) -> None:
+    stage, report = run(tmp_path, with_ha_vm())
+
+    assert report.exit_code is ExitCode.NEEDS_HANDS
+    assert report.steps[-1].why == "VM 100 is running on pve02, expected running on pve01 (HA state: started)"
+    assert guest_state.TIMEOUT <= stage.now - NOW < 2 * guest_state.TIMEOUT
