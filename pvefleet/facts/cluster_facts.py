@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from pvefleet.facts.fallback import FallbackFacts
     from pvefleet.facts.guest_configs import GuestFacts
     from pvefleet.facts.guest_marks import GuestMarks
+    from pvefleet.facts.guest_tasks import GuestTasks
     from pvefleet.facts.ha import HaFacts
     from pvefleet.facts.health import HealthFacts
     from pvefleet.facts.held_run import HeldRun
@@ -126,6 +127,7 @@ class NodeFacts:
     acme: Seen[AcmeFacts] | None = None
     guests: GuestFacts | None = None
     marks: GuestMarks | None = None
+    guest_tasks: Seen[GuestTasks] | None = None
     ha: HaFacts | None = None
     replication: ReplicationFacts | None = None
     mentions: Seen[Mentions] | None = None

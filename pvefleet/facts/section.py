@@ -38,6 +38,8 @@ class Section(StrEnum):
 
     Alone, or with TASKS alone, it comes without BASE, which costs more than both.
     """
+    GUEST_TASKS = "guest-tasks"
+    """The node's recent tasks that start, stop or move guests, with the error lines of those that failed."""
     HA = "ha"
     """HA resources, rules and groups, the manager's and every LRM's state, the watchdog's markers."""
     HA_HISTORY = "ha-history"

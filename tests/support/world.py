@@ -329,6 +329,9 @@ class World(UsualAnswers):
         paths |= {f"./lxc/{vmid}.conf": f"hostname: ct{vmid}" for vmid in node.containers}
         return 0, "".join(f"{path}\n" for path in paths) + "".join(f"{p}:{said}\n" for p, said in paths.items()), ""
 
+    def _guest_task_logs(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, "", ""
+
     def _ha_files(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, f"clock {NOW + node.clock:.9f}\n\n", ""
 
