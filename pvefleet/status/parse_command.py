@@ -11,6 +11,8 @@ from parsers.errors import ParseError
 from pvefleet.core.errors import ExitCode, NotUnderstood, UsageError
 from pvefleet.views.prompt import read_piped
 
+MAX_INPUT = 20_000_000
+
 
 @dataclass(frozen=True, slots=True)
 class Parsed:
@@ -28,7 +30,7 @@ def parsed(name: str) -> Parsed:
         near = get_close_matches(name, parsers.names(), 1)
         hint = f"did you mean {near[0]}?" if near else f"there are: {', '.join(parsers.names())}"
         raise UsageError(f"there is no parser {name}", hint=hint)
-    text = read_piped()
+    text = read_piped(MAX_INPUT)
     if text is None:
         raise UsageError("the text comes by standard input", hint=f"fab parse {name} <FILE")
     try:

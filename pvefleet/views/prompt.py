@@ -5,6 +5,7 @@ from __future__ import annotations
 import getpass
 import sys
 
+from pvefleet.core.errors import UsageError
 from pvefleet.views.live_line import answered
 from pvefleet.views.untrusted_text import one_line
 
@@ -41,6 +42,11 @@ def read_secret() -> str:
     return sys.stdin.readline().rstrip("\r\n")
 
 
-def read_piped() -> str | None:
+def read_piped(max_bytes: int) -> str | None:
     """Return all of standard input; None where that is a terminal, on which it would look like a hang."""
-    return None if sys.stdin.isatty() else sys.stdin.buffer.read().decode("utf-8-sig", "replace")
+    if sys.stdin.isatty():
+        return None
+    data = sys.stdin.buffer.read(max_bytes + 1)
+    if len(data) > max_bytes:
+        raise UsageError(f"the standard input exceeds the limit of {max_bytes // 1_000_000} MB")
+    return data.decode("utf-8-sig", "replace")
