@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import TypedDict
 
@@ -36,7 +36,8 @@ def common(
         read: how many nodes said what the report is about; None: all that answered.
         unclear: was output not understood, though no finding says so?
     """
-    found, read = by_severity(_not_kept_once(tuple(findings))), len(facts.seen) if read is None else read
+    found = by_severity(_not_kept_once((*_not_recorded(facts), *findings)))
+    read = len(facts.seen) if read is None else read
     return {
         "cluster": cluster_name(facts),
         "taken_at": facts.taken_at,
@@ -47,6 +48,13 @@ def common(
         "findings": found,
         "exit_code": _exit_code(found, read, unclear or any(one.code == OUTPUT_NOT_UNDERSTOOD for one in found)),
     }
+
+
+def _not_recorded(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield a finding if the report reads sections that the replayed recording does not contain."""
+    if facts.not_recorded:
+        message = "the recording does not contain all the facts that this report reads"
+        yield SOURCE_NOT_KEPT.finding("file", message, [f"sections not recorded: {', '.join(facts.not_recorded)}"])
 
 
 def _not_kept_once(findings: Sequence[Finding]) -> Sequence[Finding]:

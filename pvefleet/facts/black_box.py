@@ -15,6 +15,9 @@ FOLDER = "/var/lib/pvefleet/agent"
 PEERS = f"{FOLDER}/peers.json"
 LAST_SEEN = f"{FOLDER}/last-seen"
 """For each node the last look at the cluster in which it was well read, ``NAME.zip``, and the gist, ``NAME.json``."""
+UNIT = "pvefleet-blackbox"
+KEY_MARK = "pvefleet-agent:"
+"""With a node's name, the comment of its root's key: by that the agent tells its own lines from an operator's."""
 _FORMAT = 1
 
 
@@ -106,5 +109,5 @@ def _gist(line: str) -> LastSeen:
             for one in kept["guests"]
         )
         return LastSeen(str(kept["node"]), float(kept["at"]), str(kept["fingerprint"]), guests)
-    except (json.JSONDecodeError, KeyError, TypeError) as error:
+    except (json.JSONDecodeError, KeyError, TypeError, RecursionError) as error:
         raise ParseError("last-seen", "it is damaged", excerpt=line[:80]) from error

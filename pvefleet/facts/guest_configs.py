@@ -216,18 +216,22 @@ def own(answers: Answers, name: str, wanted: str) -> Seen[tuple[OwnFile, ...]]:
 def rewritten(stdout: bytes, change: Callable[[bytes], bytes]) -> bytes:
     """Return an answer of ``guest-configs`` with its files changed: a recording hides passwords in them.
 
-    *change* must keep a file's length. An archive that is not whole loses what it has, and is still not whole.
+    An incomplete archive loses its content, and is still incomplete.
     """
     head, end, packed = stdout.partition(b"\n")
     if not packed:
         return stdout
     try:
-        archive = bytearray(_unpacked(packed))
-        for member in _members(bytes(archive)):
-            place = slice(member.offset_data, member.offset_data + member.size)
-            archive[place] = change(bytes(archive[place]))
+        original = _unpacked(packed)
+        members = _members(original)
     except ParseError:
         return head + end + packed[:_GZIP_HEADER]
+    archive = bytearray()
+    for member in members:
+        content = change(original[member.offset_data : member.offset_data + member.size])
+        member.size = len(content)
+        archive += member.tobuf(tarfile.GNU_FORMAT) + content + bytes(-len(content) % tarfile.BLOCKSIZE)
+    archive += bytes(2 * tarfile.BLOCKSIZE)
     press = zlib.compressobj(1, wbits=31)
     return head + end + press.compress(archive) + press.flush()
 

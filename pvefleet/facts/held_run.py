@@ -105,7 +105,7 @@ def _parse(text: str) -> HeldRun | None:
 
 def _object(text: str) -> dict[str, Any]:
     """Return what a line of JSON holds; nothing where a full disk or a power cut has left a part of it."""
-    with suppress(ValueError):
+    with suppress(ValueError, RecursionError):
         found = json.loads(text)
         if isinstance(found, dict):
             return found

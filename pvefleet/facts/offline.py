@@ -8,13 +8,14 @@ import re
 import tarfile
 import zipfile
 import zlib
-from collections.abc import Iterator, Mapping
-from dataclasses import replace
+from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 from pvefleet.core.errors import UsageError
 from pvefleet.core.node import Outcome
+from pvefleet.facts import file_limits as limits
 from pvefleet.facts import recording
 from pvefleet.facts.cluster import NodeReading, RawFacts
 from pvefleet.facts.observation import NOT_KEPT
@@ -24,6 +25,10 @@ from pvefleet.facts.sources import Answer, Answers
 _PVE = "etc/pve/"
 _GUEST = re.compile(r"nodes/([^/]+)/(qemu-server|lxc)/(\d+)\.conf")
 _HA = re.compile(r"ha/[^/]+|nodes/[^/]+/lrm_status")
+_NEEDED = re.compile(
+    rf"manifest\.json|etc/corosync/corosync\.conf|{_PVE}(?:[^/]+\.(?:cfg|conf)|{_GUEST.pattern}|{_HA.pattern})"
+)
+_MAX_MANIFEST = 5_000_000
 _TYPES = {"qemu-server": "qemu", "lxc": "lxc"}
 
 
@@ -32,39 +37,56 @@ def load(path: Path) -> tuple[RawFacts, Asked, str]:
     try:
         box = path / "blackbox.zip" if (path / "blackbox.zip").exists() else path
         if zipfile.is_zipfile(box):
-            with zipfile.ZipFile(box) as archive:
+            with limits.open_zip(box) as archive:
                 inside = zipfile.Path(archive)
-                return _lacking(recording.load(inside, frozenset())), recording.asked(inside), "black box"
+                return recording.load(inside, frozenset()), recording.asked(inside), "black box"
         look = _of_backup(_files(path))
     except OSError as error:
         raise UsageError(f"cannot read {path}: {error.strerror or error}") from error
-    except (zipfile.BadZipFile, tarfile.TarError, zlib.error, EOFError, ValueError, KeyError, TypeError) as error:
+    except (
+        zipfile.BadZipFile,
+        tarfile.TarError,
+        zlib.error,
+        EOFError,
+        ValueError,
+        KeyError,
+        TypeError,
+        RuntimeError,
+    ) as error:
         hint = "decrypt it first, as cluster.backup has said" if path.suffix == ".enc" else ""
         raise UsageError(f"{path} is neither a black box nor a backup of one node, or not whole", hint=hint) from error
-    return _lacking(look), Asked(look.nodes), f"backup of {look.here}"
-
-
-def _lacking(look: RawFacts) -> RawFacts:
-    def told(reading: NodeReading) -> NodeReading:
-        return replace(reading, answers=replace(reading.answers, missing=NOT_KEPT))
-
-    return replace(look, outcomes=tuple(replace(one, value=one.value and told(one.value)) for one in look.outcomes))
+    return look, Asked(look.nodes), f"backup of {look.here}"
 
 
 def _files(path: Path) -> dict[str, bytes]:
     """Return the files of a backup: its folder on a node, or what ``cluster.backup --to`` has fetched."""
+    files: dict[str, bytes] = {}
+    total = 0
+    for name, size, read in _needed_files(path):
+        total += size
+        limits.require_at_most(total, limits.MAX_CONFIGS, f"the configuration in {path}")
+        if name == "manifest.json":
+            limits.require_at_most(size, _MAX_MANIFEST, f"{name} in {path}")
+        files[name] = read()
+    return files
+
+
+def _needed_files(path: Path) -> Iterator[tuple[str, int, Callable[[], bytes]]]:
+    """Yield the name, the size and a reader of each file that the reports use."""
     if path.is_dir():
         if not (path / "manifest.json").exists():
             raise KeyError(path)
-        files = (path / "manifest.json", *path.glob("etc/pve/**/*"), *path.glob("etc/corosync/corosync.conf"))
-        return {str(file.relative_to(path)): file.read_bytes() for file in files if file.is_file()}
-    with tarfile.open(path) as archive:
-        members = ((one.name.partition("/")[2], archive.extractfile(one)) for one in archive if one.isfile())
-        return {name: content.read() for name, content in members if content}
+        for file in (path / "manifest.json", *path.glob("etc/pve/**/*"), *path.glob("etc/corosync/corosync.conf")):
+            if _NEEDED.fullmatch(name := str(file.relative_to(path))) and file.is_file():
+                yield name, limits.size_of(file), partial(limits.read, file)
+        return
+    for archive, member in limits.tar_files(path):
+        if _NEEDED.fullmatch(name := member.name.partition("/")[2]) and (content := archive.extractfile(member)):
+            yield name, member.size, content.read
 
 
 def _of_backup(files: Mapping[str, bytes]) -> RawFacts:
-    about = json.loads(files["manifest.json"])
+    about = limits.json_object(files["manifest.json"])
     if about["format"] != 1:
         raise UsageError(f"a newer pvefleet has made this backup, in format {about['format']}")
     made = datetime.strptime(about["name"][:15], "%Y%m%d-%H%M%S").replace(tzinfo=UTC)
@@ -72,7 +94,9 @@ def _of_backup(files: Mapping[str, bytes]) -> RawFacts:
     pve = {name.removeprefix(_PVE): data for name, data in files.items() if name.startswith(_PVE)}
     said = {"conf-local": files.get("etc/corosync/corosync.conf"), **dict(_said(pve, node, int(at)))}
     said["pveversion"] = str(about["pve"]).encode() or None
-    answers = Answers({name: Answer(0, data, b"") for name, data in said.items() if data is not None}, at, at)
+    answers = Answers(
+        {name: Answer(0, data, b"") for name, data in said.items() if data is not None}, at, at, missing=NOT_KEPT
+    )
     outcome = Outcome(node, NodeReading(answers, at, at), None, 0.0, "backup")
     return RawFacts("", f"{made:%Y-%m-%dT%H:%M:%SZ}", 1.0, node, frozenset(), ((node, node),), (outcome,))
 

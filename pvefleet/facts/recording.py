@@ -1,7 +1,7 @@
 """Recordings: everything a look brought home, in a folder, so that any report can be made again from files.
 
-``DIR/look.json`` holds the frame, ``DIR/NODE/SOURCE.out`` and ``.err`` what each source printed. Passwords that guests'
-configurations carry are overwritten, with as many characters: a recording is made to be sent to somebody.
+``DIR/look.json`` holds the frame, ``DIR/NODE/SOURCE.out`` and ``.err`` what each source printed. A recording is made to
+be sent to somebody, so :mod:`pvefleet.facts.redaction` removes secrets from it.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import json
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -18,9 +19,12 @@ from pvefleet.core.errors import NodeError, OutcomeUnknown, TimedOut, Unreachabl
 from pvefleet.core.fingerprint import of_nodes
 from pvefleet.core.node import Outcome
 from pvefleet.core.node_name import names_in_cluster
+from pvefleet.facts import file_limits as limits
 from pvefleet.facts import guest_configs
 from pvefleet.facts.cluster import NodeReading, RawFacts
 from pvefleet.facts.fingerprint import fingerprint
+from pvefleet.facts.observation import NOT_KEPT
+from pvefleet.facts.redaction import Redactor, without_password_lines
 from pvefleet.facts.section import Section
 from pvefleet.facts.sources import Answer, Answers
 
@@ -32,7 +36,12 @@ if TYPE_CHECKING:
 _FORMAT = 1
 _FRAME = "look.json"
 _PACKED = guest_configs.SOURCES[0].name
-_SECRET = re.compile(rb"^((?:cipassword|[a-z-]*password|secret|token): )(.+)$", re.MULTILINE)
+_OPTIONAL = frozenset({Section.REACH, Section.RUNS, Section.NEXT_BOOT, Section.BLACK_BOX})
+"""Sections that only add notes to a report. A recording that lacks nothing else keeps its original exit code."""
+_MAX_NODES = 256
+_SOURCE_NAME = re.compile(r"[a-z][a-z0-9-]*")
+_BROKEN = (ValueError, KeyError, TypeError, AttributeError, OverflowError)
+"""The errors that a frame with missing or wrong values causes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,10 +60,18 @@ class Asked:
 
 
 def begin(folder: Path) -> None:
-    """Make a folder for a recording, which must not hold anything yet."""
-    folder.mkdir(parents=True, exist_ok=True)
+    """Create the directory for a recording, accessible only to its owner. It must be new or empty."""
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     if any(folder.iterdir()):
         raise UsageError(f"{folder} is not empty", hint="--record takes a new folder")
+    folder.chmod(0o700)
+
+
+def write_file(file: Path, data: bytes) -> None:
+    """Write a file of a recording, accessible only to its owner."""
+    file.parent.mkdir(mode=0o700, exist_ok=True)
+    file.touch(mode=0o600)
+    file.write_bytes(data)
 
 
 def save(look: RawFacts, folder: Path, *, named: Sequence[str] = (), rpo_seconds: float | None = None) -> None:
@@ -62,8 +79,7 @@ def save(look: RawFacts, folder: Path, *, named: Sequence[str] = (), rpo_seconds
     try:
         begin(folder)
         for name, data in _files(look, named, rpo_seconds).items():
-            (folder / name).parent.mkdir(exist_ok=True)
-            (folder / name).write_bytes(data)
+            write_file(folder / name, data)
     except OSError as error:
         raise UsageError(f"cannot record to {folder}: {error.strerror or error}") from error
 
@@ -82,7 +98,10 @@ def packed(look: RawFacts, *, rpo_seconds: float | None) -> bytes:
 def _files(look: RawFacts, named: Sequence[str], rpo_seconds: float | None) -> dict[str, bytes]:
     """Return the files of a recording by their paths, the frame last."""
     files: dict[str, bytes] = {}
-    nodes = [_save_node(files, *names, outcome) for names, outcome in zip(look.nodes, look.outcomes, strict=True)]
+    redactor = Redactor()
+    nodes = [
+        _save_node(files, redactor, *names, outcome) for names, outcome in zip(look.nodes, look.outcomes, strict=True)
+    ]
     frame = {
         "format": _FORMAT,
         "cluster": look.cluster,
@@ -103,7 +122,7 @@ def asked(folder: Folder) -> Asked:
     if not (folder / _FRAME).exists():
         return Asked()
     try:
-        frame = json.loads((folder / _FRAME).read_text(encoding="utf-8"))
+        frame = limits.read_frame(folder / _FRAME)
         return Asked(
             nodes=_nodes(frame),
             named=tuple(str(name) for name in frame.get("named", ())),
@@ -111,15 +130,14 @@ def asked(folder: Folder) -> Asked:
         )
     except OSError as error:
         raise UsageError(f"cannot replay {folder}: {error.strerror or error}") from error
-    except (ValueError, KeyError, TypeError) as error:
+    except _BROKEN as error:
         raise UsageError(f"{folder} is not a recording, or a broken one: {error}") from error
 
 
 def add(folder: Path, node: str, source: str, data: bytes) -> None:
     """Add to a recording what one more question to a node gave."""
     try:
-        (folder / node).mkdir(parents=True, exist_ok=True)
-        (folder / node / f"{source}.out").write_bytes(_without_secrets(data))
+        write_file(folder / node / f"{source}.out", without_password_lines(data))
     except OSError as error:
         raise UsageError(f"cannot record to {folder}: {error.strerror or error}") from error
 
@@ -127,45 +145,49 @@ def add(folder: Path, node: str, source: str, data: bytes) -> None:
 def added(folder: Path, node: str, source: str) -> bytes | None:
     """Return what :func:`add` kept, or None."""
     place = folder / node / f"{source}.out"
-    return place.read_bytes() if place.exists() else None
+    limits.require_at_most(limits.size_of(place), limits.MAX_UNPACKED, place)
+    return limits.read(place) if place.exists() else None
 
 
 def load(folder: Folder, wanted: frozenset[Section]) -> RawFacts:
-    """Return the look that *folder* holds; a recording without all *wanted* sections is refused."""
+    """Return the facts recorded in *folder*. A *wanted* section or a source that it lacks replays as unknown."""
     try:
-        frame = json.loads((folder / _FRAME).read_text(encoding="utf-8"))
+        frame = limits.read_frame(folder / _FRAME)
         if frame["format"] != _FORMAT:
             raise UsageError(f"{folder} is a recording of another format ({frame['format']})")
+        nodes = _nodes(frame)
+        _require_within_limits(folder, frame)
+        datetime.fromisoformat(frame["taken_at"])
         sections = frozenset(Section(name) for name in frame["sections"])
-        # Without the links' MTU, the change that is under way, the kernel that waits, or the agent, a report is whole
-        # but for that; older recordings hold the first with BASE, and the others not at all.
-        missing = sorted(wanted - sections - {Section.REACH, Section.RUNS, Section.NEXT_BOOT, Section.BLACK_BOX})
-        if missing:
-            raise UsageError(
-                f"the recording in {folder} has no {', '.join(missing)}", hint="record again with the same command"
-            )
+        missing = wanted - sections
+        if missing <= _OPTIONAL:
+            missing = frozenset()
         return RawFacts(
             cluster=str(frame["cluster"]),
             taken_at=str(frame["taken_at"]),
             clock_limit=float(frame["clock_limit"]),
             here=str(frame["here"]),
-            sections=sections,
-            nodes=_nodes(frame),
+            sections=sections | missing,
+            nodes=nodes,
             outcomes=tuple(_load_node(folder, node) for node in frame["nodes"]),
+            not_recorded=tuple(sorted(section.value for section in missing)),
         )
     except OSError as error:
         raise UsageError(f"cannot replay {folder}: {error.strerror or error}") from error
-    except (ValueError, KeyError, TypeError) as error:
+    except _BROKEN as error:
         raise UsageError(f"{folder} is not a recording, or a broken one: {error}") from error
 
 
 def _nodes(frame: dict[str, Any]) -> tuple[tuple[str, str], ...]:
     """Return every node's name in hosts.toml and in the cluster; older versions kept the latter with its domain."""
+    limits.require_at_most(len(frame["nodes"]), _MAX_NODES, _FRAME, "nodes")
     names = [str(node["name"]) for node in frame["nodes"]]
     return tuple(zip(names, names_in_cluster([str(node["pve_name"]) for node in frame["nodes"]]), strict=True))
 
 
-def _save_node(files: dict[str, bytes], name: str, pve_name: str, outcome: Outcome[NodeReading]) -> dict[str, Any]:
+def _save_node(
+    files: dict[str, bytes], redactor: Redactor, name: str, pve_name: str, outcome: Outcome[NodeReading]
+) -> dict[str, Any]:
     frame: dict[str, Any] = {"name": name, "pve_name": pve_name, "seconds": outcome.seconds, "via": outcome.via}
     if outcome.error is not None:
         frame["error"] = error_frame(outcome.error)
@@ -174,12 +196,10 @@ def _save_node(files: dict[str, bytes], name: str, pve_name: str, outcome: Outco
         exits: dict[str, int | str | None] = {}
         for source, answer in reading.answers.by_name.items():
             exits[source] = "skipped" if answer.skipped else answer.exit
-            for ending, data in (("out", answer.stdout), ("err", answer.stderr)):
-                if data:
-                    # Configurations travel packed: what is to be hidden in them has to be unpacked first.
-                    in_tar = source == _PACKED and ending == "out"
-                    kept = guest_configs.rewritten(data, _without_secrets) if in_tar else _without_secrets(data)
-                    files[f"{name}/{source}.{ending}"] = kept
+            if answer.stdout:
+                files[f"{name}/{source}.out"] = redactor.output(source, answer.stdout)
+            if answer.stderr:
+                files[f"{name}/{source}.err"] = without_password_lines(answer.stderr)
         frame |= {
             "sent": reading.sent,
             "received": reading.received,
@@ -201,23 +221,31 @@ def _load_node(folder: Folder, frame: dict[str, Any]) -> Outcome[NodeReading]:
         by_name = {
             source: Answer(
                 exit=exit_ if isinstance(exit_, int) else None,
-                stdout=_bytes(place / f"{source}.out"),
-                stderr=_bytes(place / f"{source}.err"),
+                stdout=limits.read(place / f"{source}.out"),
+                stderr=limits.read(place / f"{source}.err"),
                 skipped=exit_ == "skipped",
             )
             for source, exit_ in frame["exits"].items()
         }
-        answers = Answers(by_name, float(frame["began"]), float(frame["ended"]))
+        answers = Answers(by_name, float(frame["began"]), float(frame["ended"]), missing=NOT_KEPT)
         reading = NodeReading(answers, float(frame["sent"]), float(frame["received"]))
     return Outcome(name, reading, error, float(frame["seconds"]), str(frame["via"]))
 
 
-def _bytes(path: Folder) -> bytes:
-    return path.read_bytes() if path.exists() else b""
-
-
-def _without_secrets(data: bytes) -> bytes:
-    return _SECRET.sub(lambda match: match[1] + b"*" * len(match[2]), data)
+def _require_within_limits(folder: Folder, frame: dict[str, Any]) -> None:
+    """Check the names and sizes of all files that the frame refers to, before any of them is read."""
+    sources = [(str(node["name"]), source) for node in frame["nodes"] for source in node.get("exits", ())]
+    limits.require_at_most(len(sources), limits.MAX_FILES, folder, "files")
+    for node, source in sources:
+        if "/" in node or node.startswith(".") or not _SOURCE_NAME.fullmatch(source):
+            raise ValueError(f"{f'{node}/{source}'[:80]!r} is not the name of a node and a source")
+    size = sum(limits.size_of(folder / node / f"{source}.{end}") for node, source in sources for end in ("out", "err"))
+    limits.require_at_most(size, limits.MAX_UNPACKED, folder)
+    # Guest configurations are compressed inside their files.
+    files = [folder / node / f"{source}.out" for node, source in sources if source == _PACKED]
+    limits.require_at_most(sum(map(limits.size_of, files)), limits.MAX_CONFIGS, f"{_PACKED}.out in {folder}")
+    size += limits.unpacked_size(limits.read(file).partition(b"\n")[2] for file in files)
+    limits.require_at_most(size, limits.MAX_UNPACKED, f"{folder}, unpacked,")
 
 
 def error_frame(error: NodeError) -> dict[str, Any]:

@@ -22,7 +22,7 @@ SOURCE_SILENT = Kind(
 SOURCE_NOT_KEPT = Kind(
     "OUT-W-0003",
     "the file does not hold all",
-    "A backup has the configuration alone; a black box lacks what would cost the nodes too much. What rests on the "
-    "rest is shown as unknown.",
+    "A backup has the configuration alone; a black box lacks what would cost the nodes too much. A recording lacks "
+    "the sources that a later version or another command reads. Results that depend on these sources are unknown.",
     "The nodes know it: fab cluster.status",
 )

@@ -24,9 +24,7 @@ _GUESTS = (Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG)
 
 def ha_status(fleet: Fleet) -> HaReport:
     """Return the report of ``ha.status``."""
-    # An older recording has HA alone: its report is whole but for the best practices.
-    guests = () if fleet.replay and not fleet.offline else _GUESTS
-    return with_best_practices(fleet.facts(Section.HA, Section.HA_HISTORY, *guests))
+    return with_best_practices(fleet.facts(Section.HA, Section.HA_HISTORY, *_GUESTS))
 
 
 def with_best_practices(facts: ClusterFacts) -> HaReport:

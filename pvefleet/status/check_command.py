@@ -37,9 +37,7 @@ def checked(fleet: Fleet, *more: Section, only: str = "", waivers: str = "") -> 
     path = typed_path(waivers) if waivers else _beside_hosts_toml(fleet) / "waivers.toml"
     known = load_waivers(path, required=bool(waivers))
     codes = [one.strip() for one in only.split(",")] if only else []
-    # An older recording says nothing of the nodes' room and interfaces: its check is whole but for that.
-    room = () if fleet.replay else (Section.ROOM, Section.PREFLIGHT)
-    facts = fleet.facts(*_MACHINES, *_GUESTS, *room, *more)
+    facts = fleet.facts(*_MACHINES, *_GUESTS, Section.ROOM, Section.PREFLIGHT, *more)
     return facts, check_report(facts, only=codes, waivers=known, rpo_seconds=fleet.policy.rpo_seconds)
 
 

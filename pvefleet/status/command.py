@@ -27,10 +27,12 @@ _SECTIONS = (
 
 def cluster_status(fleet: Fleet) -> StatusReport:
     """Return the report of ``cluster.status``."""
-    facts = fleet.facts(*_SECTIONS)
+    facts = replace(fleet, record=None).facts(*_SECTIONS)
     # Thousands of configurations are read only where something depends on them.
-    if unsure(view(facts)):
-        facts = fleet.facts(*_SECTIONS, Section.GUEST_CONFIGS)
+    configs = [Section.GUEST_CONFIGS] if unsure(view(facts)) else []
+    # A recording holds a single read, so it is made once the sections are known.
+    if configs or fleet.record:
+        facts = fleet.facts(*_SECTIONS, *configs)
     return status_report(facts, rpo_seconds=fleet.policy.rpo_seconds)
 
 

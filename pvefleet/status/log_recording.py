@@ -13,8 +13,9 @@ from typing import Any
 
 from pvefleet.core.errors import UsageError
 from pvefleet.core.fingerprint import of_nodes
-from pvefleet.core.node import Outcome
-from pvefleet.facts.recording import begin, error_frame, error_of
+from pvefleet.core.node import MOST_PRINTED, Outcome
+from pvefleet.facts import file_limits as limits
+from pvefleet.facts.recording import begin, error_frame, error_of, write_file
 from pvefleet.status.logs import LogAnswer, LogLook, Query
 
 _FORMAT = 1
@@ -35,7 +36,7 @@ def save(asked: Query, look: LogLook, folder: Path) -> None:
             "asked": asdict(asked),
             "nodes": nodes,
         }
-        (folder / _FRAME).write_text(json.dumps(frame, indent=2) + "\n", encoding="utf-8")
+        write_file(folder / _FRAME, json.dumps(frame, indent=2).encode() + b"\n")
     except OSError as error:
         raise UsageError(f"cannot record to {folder}: {error.strerror or error}") from error
 
@@ -43,7 +44,7 @@ def save(asked: Query, look: LogLook, folder: Path) -> None:
 def load(folder: Path, asked: Query) -> LogLook:
     """Return what the nodes answered, when they were asked the same."""
     try:
-        frame = json.loads((folder / _FRAME).read_text(encoding="utf-8"))
+        frame = limits.read_frame(folder / _FRAME)
         if frame["format"] != _FORMAT:
             raise UsageError(f"{folder} is a recording of another format ({frame['format']})")
         was = frame["asked"]
@@ -57,7 +58,7 @@ def load(folder: Path, asked: Query) -> LogLook:
         return LogLook(answers, str(frame.get("cluster", "")), str(frame.get("taken_at", "")))
     except OSError as error:
         raise UsageError(f"cannot replay {folder}: {error.strerror or error}") from error
-    except (ValueError, KeyError, TypeError) as error:
+    except (ValueError, KeyError, TypeError, AttributeError, OverflowError) as error:
         raise UsageError(f"{folder} is not a recording of journals, or a broken one: {error}") from error
 
 
@@ -68,11 +69,11 @@ def _save_node(outcome: Outcome[LogAnswer], folder: Path) -> dict[str, Any]:
     answer = outcome.value
     if answer is not None:
         place = folder / outcome.node
-        place.mkdir()
+        write_file(place / "journal.out", b"")
         with (place / "journal.out").open("wb") as file:
             copyfileobj(answer.output, file)
         answer.output.seek(0)
-        (place / "journal.err").write_bytes(answer.complaint)
+        write_file(place / "journal.err", answer.complaint)
         frame |= {"exit": answer.exit, "sent": answer.sent, "received": answer.received}
         frame["newest_first"] = answer.newest_first
     return frame
@@ -85,6 +86,10 @@ def _load_node(folder: Path, frame: dict[str, Any]) -> Outcome[LogAnswer]:
     error = error_of(name, frame["error"]) if "error" in frame else None
     answer = None
     if "exit" in frame:
+        for file in (folder / name / "journal.out", folder / name / "journal.err"):
+            if not file.is_file():
+                raise ValueError(f"{name}/{file.name} is missing")
+            limits.require_at_most(limits.size_of(file), MOST_PRINTED, file)
         answer = LogAnswer(
             exit=int(frame["exit"]),
             output=(folder / name / "journal.out").open("rb"),

@@ -58,7 +58,8 @@ def test_every_kind_of_error_comes_back_as_itself(tmp_path: Path) -> None:
 def test_it_says_which_cluster_it_is_of_and_one_that_does_not_opens_as_well(tmp_path: Path) -> None:
     world = World(3)
     world["pve02"].pmxcfs = "hung"
-    look = recorded(world, tmp_path / "rec")
+    recorded(world, tmp_path / "rec")
+    look = recording.load(tmp_path / "rec", frozenset({Section.GUESTS}))
     place = tmp_path / "rec" / "look.json"
     frame = json.loads(place.read_text())
 
@@ -95,7 +96,7 @@ def test_guests_are_recorded_without_their_passwords_and_listed_again(tmp_path: 
     assert first is not None
     assert first.files.value is not None
     confs = {file.vmid: file.conf for file in first.files.value.files}
-    assert [conf.get("cipassword") for conf in confs.values() if conf] == ["*" * 14, "*" * 6, None]
+    assert [conf.get("cipassword") for conf in confs.values() if conf] == ["<redacted-1>", "<redacted-2>", None]
     for kept in (tmp_path / "rec").rglob("guest-configs.out"):
         assert b"secret" not in kept.read_bytes()
 
@@ -104,13 +105,6 @@ def test_a_folder_with_something_in_it_is_not_written_to(tmp_path: Path) -> None
     (tmp_path / "note").touch()
     with pytest.raises(UsageError):
         recorded(World(1), tmp_path)
-
-
-def test_a_recording_without_the_section_is_refused(tmp_path: Path) -> None:
-    recorded(World(1), tmp_path / "rec")
-    with pytest.raises(UsageError) as caught:
-        recording.load(tmp_path / "rec", frozenset({Section.HEALTH}))
-    assert "health" in caught.value.message
 
 
 @pytest.mark.parametrize("spoil", ["missing", "text", "format", "key", "name"])

@@ -144,4 +144,4 @@ def test_a_recording_of_an_older_version_lacks_a_source_and_says_so(tmp_path: Pa
 
     report = status_report(cluster.assemble(recording.load(tmp_path / "rec", frozenset())))
 
-    assert ("OUT-W-0002", "pve01") in [(one.code, one.subject) for one in report.findings]
+    assert ("OUT-W-0003", "file") in [(one.code, one.subject) for one in report.findings]

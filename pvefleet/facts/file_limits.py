@@ -1,0 +1,123 @@
+"""Limits for recordings, black boxes and backups. These files may come from anybody, so sizes are checked first."""
+
+from __future__ import annotations
+
+import json
+import tarfile
+import zipfile
+import zlib
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any
+
+from pvefleet.core.errors import UsageError
+
+MAX_UNPACKED = 300_000_000
+"""Bytes of all files together."""
+MAX_FILES = 25_000
+MAX_ZIP = 25_000_000
+"""Bytes of a black box as it is stored. The agent writes at most 20 MB."""
+MAX_FRAME = 2_000_000
+"""Bytes of look.json or logs.json."""
+MAX_CONFIGS = 128_000_000
+"""Bytes of the files that are read from a backup. /etc/pve cannot hold more."""
+_MAX_HEADER = 100_000
+_CHUNK = 1 << 20
+
+
+def require_at_most(amount: int, limit: int, what: object, unit: str = "bytes") -> None:
+    """Raise UsageError if *amount* exceeds *limit*."""
+    if amount > limit:
+        shown = f"{limit // 1_000_000} MB" if unit == "bytes" else f"{limit:,} {unit}"
+        raise UsageError(f"{what} exceeds the limit of {shown}")
+
+
+def size_of(file: Path | zipfile.Path) -> int:
+    """Return the size of a file on disk or in a ZIP archive; 0 if there is no regular file."""
+    if not (file.exists() and file.is_file()):
+        return 0
+    return file.stat().st_size if isinstance(file, Path) else file.root.getinfo(file.at).file_size
+
+
+def read(file: Path | zipfile.Path) -> bytes:
+    """Return the content of a file, but no more than its stated size: a ZIP archive may understate it."""
+    if not (size := size_of(file)):
+        return b""
+    with file.open("rb") as stream:
+        return stream.read(size)
+
+
+def read_frame(file: Path | zipfile.Path) -> dict[str, Any]:
+    """Return the JSON object that describes a recording. Raise OSError or ValueError if there is none."""
+    if not file.exists():
+        raise FileNotFoundError(f"{file.name} is missing")
+    require_at_most(size_of(file), MAX_FRAME, file)
+    return json_object(read(file))
+
+
+def json_object(text: bytes) -> dict[str, Any]:
+    """Parse a JSON object. Raise ValueError for any other text."""
+    try:
+        parsed = json.loads(text)
+    except RecursionError as error:
+        raise ValueError("the JSON is nested too deeply") from error
+    if not isinstance(parsed, dict):
+        raise ValueError("expected a JSON object")
+    return parsed
+
+
+def unpacked_size(streams: Iterable[bytes]) -> int:
+    """Return the total size of gzip streams without keeping their content. Counting stops above the limit."""
+    size = 0
+    for packed in streams:
+        stream, pending = zlib.decompressobj(wbits=31), memoryview(packed)
+        try:
+            # 1 kB unpacks to 1 MB at most.
+            for start in range(0, len(pending), _CHUNK // 1024):
+                size += len(stream.decompress(pending[start : start + _CHUNK // 1024]))
+                if stream.eof or size > MAX_UNPACKED:
+                    break
+        except zlib.error:
+            continue  # The parser reports a damaged stream.
+    return size
+
+
+def open_zip(path: Path) -> zipfile.ZipFile:
+    """Open a ZIP archive whose number of files and stated sizes are within the limits."""
+    require_at_most(size_of(path), MAX_ZIP, path)
+    # Opening the archive reads its whole directory, so the entries are counted by their signature.
+    require_at_most(read(path).count(b"PK\x01\x02"), MAX_FILES, path, "files")
+    archive = zipfile.ZipFile(path)
+    try:
+        require_at_most(sum(entry.file_size for entry in archive.infolist()), MAX_UNPACKED, f"{path}, unpacked,")
+        if any(entry.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED) for entry in archive.infolist()):
+            raise UsageError(f"{path} uses an unsupported compression method", hint="pack it again with zip")
+    except UsageError:
+        archive.close()
+        raise
+    return archive
+
+
+def tar_files(path: Path) -> Iterator[tuple[tarfile.TarFile, tarfile.TarInfo]]:
+    """Yield the regular files of a tar archive. Each header is checked before the data behind it is unpacked."""
+    size = headers = 0
+
+    class CheckedHeader(tarfile.TarInfo):
+        @classmethod
+        def frombuf(cls, *args: Any, **kwargs: Any) -> Any:
+            nonlocal size, headers
+            header = super().frombuf(*args, **kwargs)
+            # tarfile reads a long name or an extended header into memory.
+            if header.size < 0 or (header.size > _MAX_HEADER and not header.isreg()):
+                raise ValueError("oversized tar header")
+            size, headers = size + header.size, headers + 1
+            require_at_most(size, MAX_UNPACKED, f"{path}, unpacked,")
+            require_at_most(headers, MAX_FILES, path, "files")
+            return header
+
+    with tarfile.open(path, tarinfo=CheckedHeader) as archive:
+        for member in archive:
+            # An extended header may state another size.
+            require_at_most(member.size, MAX_UNPACKED, f"{path}, unpacked,")
+            if member.isfile():
+                yield archive, member

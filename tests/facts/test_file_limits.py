@@ -1,0 +1,193 @@
+"""An oversized or deeply nested recording, black box or backup is refused in one line, without being unpacked."""
+
+from __future__ import annotations
+
+import gzip
+import io
+import json
+import os
+import struct
+import tarfile
+import tracemalloc
+import zipfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import pytest
+
+import parsers
+from pvefleet.core.errors import NotUnderstood, UsageError
+from pvefleet.facts import offline, recording
+from pvefleet.facts.section import Section
+from pvefleet.status import log_recording
+from pvefleet.status.logs import Query
+from pvefleet.status.parse_command import parsed
+from tests.support.guest_world import GuestWorld
+
+NESTED = "[" * 200_000
+MB = 1_000_000
+
+
+@contextmanager
+def refused(reason: str) -> Iterator[None]:
+    """Expect a one-line UsageError, raised before 30 MB were allocated."""
+    tracemalloc.start()
+    try:
+        with pytest.raises(UsageError, match=f"^.*{reason}.*$"):
+            yield
+        assert tracemalloc.get_traced_memory()[1] < 30 * MB
+    finally:
+        tracemalloc.stop()
+
+
+@pytest.fixture
+def folder(tmp_path: Path) -> Path:
+    recording.save(GuestWorld(1).look(Section.GUEST_CONFIGS), tmp_path / "rec")
+    return tmp_path / "rec"
+
+
+def zipped(folder: Path, first: str = "look.json", method: int = zipfile.ZIP_DEFLATED) -> Path:
+    names = {str(file.relative_to(folder)) for file in folder.rglob("*") if file.is_file()}
+    with zipfile.ZipFile(box := folder.with_suffix(".zip"), "w", method, compresslevel=1) as archive:
+        for name in (first, *(names - {first})):
+            archive.write(folder / name, name)
+    return box
+
+
+def state_size_of_first_file(box: Path, size: int) -> None:
+    data = bytearray(box.read_bytes())
+    directory = struct.unpack("<I", data[-6:-2])[0]
+    data[directory + 24 : directory + 28] = struct.pack("<I", size)
+    box.write_bytes(data)
+
+
+@pytest.mark.parametrize(
+    ("name", "size", "kind", "reason"),
+    [
+        ("x/big", 1200 * MB, tarfile.REGTYPE, "limit of 300 MB"),
+        ("x/etc/pve/storage.cfg", 200 * MB, tarfile.REGTYPE, "limit of 128 MB"),
+        ("x/manifest.json", 100 * MB, tarfile.REGTYPE, "limit of 5 MB"),
+        ("x/name", 200 * MB, tarfile.GNUTYPE_LONGNAME, "neither a black box nor a backup"),
+    ],
+)
+def test_a_backup_is_refused_by_the_size_in_its_header(
+    tmp_path: Path, name: str, size: int, kind: bytes, reason: str
+) -> None:
+    member = tarfile.TarInfo(name)
+    member.size, member.type = size, kind
+    (tmp_path / "big.tar.gz").write_bytes(gzip.compress(member.tobuf()))
+
+    with refused(reason):
+        offline.load(tmp_path / "big.tar.gz")
+
+
+def test_a_backup_with_too_many_files_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "many.tar.gz").write_bytes(gzip.compress(tarfile.TarInfo("x/a").tobuf() * 25_001, 1))
+
+    with pytest.raises(UsageError, match="limit of 25,000 files"):
+        offline.load(tmp_path / "many.tar.gz")
+
+
+def test_a_black_box_is_refused_by_the_size_in_its_directory(folder: Path) -> None:
+    state_size_of_first_file(box := zipped(folder), 1200 * MB)
+
+    with refused("limit of 300 MB"):
+        offline.load(box)
+
+
+def test_a_black_box_that_understates_a_size_is_not_unpacked(folder: Path) -> None:
+    os.truncate(folder / "pve01/members.out", 40 * MB)
+    state_size_of_first_file(box := zipped(folder, "pve01/members.out"), 100)
+
+    with refused("neither a black box nor a backup"):
+        offline.load(box)
+
+
+def test_a_black_box_whose_compression_cannot_be_bounded_is_refused(folder: Path) -> None:
+    with refused("unsupported compression"):
+        offline.load(zipped(folder, method=zipfile.ZIP_BZIP2))
+
+
+def nest_frame(folder: Path) -> None:
+    (folder / "look.json").write_text(NESTED)
+
+
+def repeat_node(folder: Path) -> None:
+    frame = json.loads((folder / "look.json").read_text())
+    (folder / "look.json").write_text(json.dumps(frame | {"nodes": frame["nodes"] * 300}))
+
+
+def name_another_file(folder: Path) -> None:
+    (folder / "look.json").write_text((folder / "look.json").read_text().replace('"members"', '"../../members"'))
+
+
+@pytest.mark.parametrize(
+    ("spoil", "reason"),
+    [
+        (nest_frame, "nested too deeply"),
+        (repeat_node, "limit of 256 nodes"),
+        (name_another_file, "not the name of a node and a source"),
+        (lambda folder: os.truncate(folder / "look.json", 3 * MB), "limit of 2 MB"),
+        (lambda folder: (folder / "look.json").write_text("[]"), "expected a JSON object"),
+    ],
+)
+def test_a_bad_frame_is_refused_by_replay_and_offline(
+    folder: Path, spoil: Callable[[Path], object], reason: str
+) -> None:
+    spoil(folder)
+    box = zipped(folder)
+
+    with refused(reason):
+        recording.load(folder, frozenset())
+    with refused(reason):
+        offline.load(box)
+
+
+def test_an_oversized_recording_is_refused(folder: Path) -> None:
+    os.truncate(folder / "pve01/members.out", 301 * MB)
+
+    with refused("limit of 300 MB"):
+        recording.load(folder, frozenset())
+
+
+def test_compressed_guest_configurations_count_at_their_unpacked_size(folder: Path) -> None:
+    os.truncate(folder / "pve01/members.out", 290 * MB)
+    (folder / "pve01/guest-configs.out").write_bytes(b"own pve01\n" + gzip.compress(bytes(11 * MB), 1))
+
+    with refused("unpacked, exceeds the limit of 300 MB"):
+        recording.load(folder, frozenset())
+
+
+def test_a_nested_recording_of_journals_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "logs.json").write_text(NESTED)
+
+    with refused("nested too deeply"):
+        log_recording.load(tmp_path, Query((), "1h", "", 10))
+
+
+def pipe(monkeypatch: pytest.MonkeyPatch, data: bytes) -> io.BytesIO:
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(stream := io.BytesIO(data)))
+    return stream
+
+
+def test_parse_stops_reading_at_its_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    stream = pipe(monkeypatch, bytes(21 * MB))
+
+    with pytest.raises(UsageError, match="limit of 20 MB"):
+        parsed("guest_conf")
+    assert stream.tell() == 20 * MB + 1
+
+
+@pytest.mark.parametrize(
+    "text", ["[" * 5000, '{"a":' * 5000 + "1" + "}" * 5000, "a {\n" * 5000 + "}\n" * 5000], ids=lambda text: text[:2]
+)
+def test_no_parser_crashes_on_deeply_nested_input(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
+    accepted = []
+    for name in parsers.names():
+        pipe(monkeypatch, text.encode())
+        with suppress(NotUnderstood):
+            parsed(name)
+            accepted.append(name)
+
+    assert not {"corosync_conf", "pmxcfs_members", "ceph_status"} & set(accepted)

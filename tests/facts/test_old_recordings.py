@@ -1,0 +1,76 @@
+"""A recording that lacks a section or a source replays, and the report says which facts are unknown."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pvefleet.app.on_node import replayed
+from pvefleet.core.errors import ExitCode
+from pvefleet.facts import recording
+from pvefleet.facts.section import Section
+from pvefleet.fleet.environment import Environment
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.ha.status_command import ha_status
+from pvefleet.runbooks.command import list_runbooks
+from pvefleet.snapshots.lists_command import list_copies, list_guests, list_orphans, list_snapshots
+from pvefleet.status.check_command import checked
+from pvefleet.status.command import cluster_status
+from tests.status.test_replay import Cluster, printed
+from tests.support.fleets import fleet_of
+
+REPORTS: dict[str, Callable[[Fleet], Any]] = {
+    "cluster.status": cluster_status,
+    "cluster.check": lambda fleet: checked(fleet)[1],
+    "ha.status": ha_status,
+    "guest.list": lambda fleet: list_guests(fleet, "@all"),
+    "snapshot.list": lambda fleet: list_snapshots(fleet, "@all"),
+    "snapshot.orphans": lambda fleet: list_orphans(fleet, "@all"),
+    "replication.status": lambda fleet: list_copies(fleet, "@all", problems=False),
+    "runbook.list": lambda fleet: list_runbooks(fleet, "en"),
+}
+
+
+def replay(folder: Path) -> Fleet:
+    return replayed(Environment({}, interactive=False), folder)
+
+
+def test_check_replays_a_recording_without_ceph_and_reports_ceph_as_unknown(tmp_path: Path) -> None:
+    sections = [section for section in Section if section not in (Section.CEPH, Section.CEPH_STOP)]
+    recording.save(Cluster(3).look(*sections), tmp_path / "old")
+    recording.save(Cluster(3).look(*Section), tmp_path / "new")
+
+    old, new = (checked(replay(tmp_path / name))[1] for name in ("old", "new"))
+
+    (added,) = (finding for finding in old.findings if finding not in new.findings)
+    assert (added.code, added.evidence[0]) == ("OUT-W-0003", "sections not recorded: ceph")
+    assert old.exit_code is ExitCode.WARNING
+
+
+@pytest.mark.parametrize("command", REPORTS)
+def test_a_report_replays_a_recording_that_has_only_the_base_section(command: str, tmp_path: Path) -> None:
+    recording.save(Cluster(3).look(), tmp_path / "old")
+
+    report = REPORTS[command](replay(tmp_path / "old"))
+
+    assert "OUT-W-0003" in [finding.code for finding in report.findings]
+    assert report.exit_code >= ExitCode.WARNING
+    assert all(printed(report))
+
+
+def test_status_can_be_recorded_when_it_reads_the_guest_configurations_as_well(tmp_path: Path) -> None:
+    world = Cluster(3)
+    world.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n")
+    world.job("100-0", "pve02")
+    world["pve01"].overrides["replication-disks"] = (0, "rpool\n", "")
+    snapshot = "rpool/data/vm-100-disk-0@__replicate_100-0_1794990000__\n"
+    world["pve02"].overrides["replication-held"] = (0, snapshot, "")
+
+    live = cluster_status(replace(fleet_of(world), record=tmp_path / "rec"))
+
+    assert (tmp_path / "rec/pve01/guest-configs.out").exists()
+    assert cluster_status(replay(tmp_path / "rec")) == live
