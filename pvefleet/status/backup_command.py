@@ -20,6 +20,7 @@ from pvefleet.engine.backups import program
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.places import project_root, typed_path
 from pvefleet.status.backup_report import BackupReport, BackupRow
+from pvefleet.status.backup_secrets import secret_settings
 from pvefleet.status.encryption import DECRYPT, encrypt
 
 _SECONDS = 60.0
@@ -29,12 +30,15 @@ _SECRET = (
     "etc/pve/priv",
     "etc/pve/nodes/*/priv",
     "*.key",
+    "*.keyring",
     "*.p12",
     "etc/corosync/authkey",
     "etc/corosync/qdevice",
     "etc/corosync/qnetd",
 )
 """What is not fetched unless it is asked for. The database holds everything that is in /etc/pve."""
+_Fetched = tuple[Path, tuple[str, ...]]
+"""The fetched file, and the settings in it that may be secret."""
 
 
 def backup(fleet: Fleet, *, to: str, with_secrets: bool) -> BackupReport:
@@ -56,16 +60,18 @@ def backup(fleet: Fleet, *, to: str, with_secrets: bool) -> BackupReport:
         having = [node for node, row in zip(fleet.target_nodes(), rows, strict=True) if row.path]
         fetch = _fetch(name, folder, passphrase)
         got = {one.node: one for one in fleet.fan_out(fetch, nodes=having, seconds=_FETCH_SECONDS)}
-        rows = [
-            replace(row, fetched=str(one.value or ""), error="" if one.value else _why(one))
-            if (one := got.get(row.node))
-            else row
-            for row in rows
-        ]
+        rows = [_with_fetched(row, got[row.node]) if row.node in got else row for row in rows]
     code = ExitCode.OK
     if any(row.error for row in rows):
         code = ExitCode.STOPPED_MIDWAY if any(row.path for row in rows) else ExitCode.NO_NODE_READ
     return BackupReport(fleet.cluster or fleet.here, name, tuple(rows), DECRYPT if with_secrets else "", code)
+
+
+def _with_fetched(row: BackupRow, outcome: Outcome[_Fetched]) -> BackupRow:
+    if outcome.value is None:
+        return replace(row, error=_why(outcome))
+    file, secrets = outcome.value
+    return replace(row, fetched=str(file), secrets=secrets)
 
 
 def _made(folder: Path) -> Path:
@@ -111,13 +117,13 @@ def _keep(name: str) -> Callable[[Node], BackupRow]:
     return work
 
 
-def _fetch(name: str, place: Path, passphrase: bytes) -> Callable[[Node], Path]:
+def _fetch(name: str, place: Path, passphrase: bytes) -> Callable[[Node], _Fetched]:
     exclude = () if passphrase else tuple(f"--exclude={one}" for one in _SECRET)
     argv = ("tar", "-C", str(FOLDER), "-cz", *exclude, name)
 
-    def work(node: Node) -> Path:
+    def work(node: Node) -> _Fetched:
         result = node.run(argv, timeout=_FETCH_SECONDS)
-        if result.exit != 0 or not _is_whole(result.stdout, name):
+        if result.exit != 0 or (files := _verified_files(result.stdout, name)) is None:
             raise OutcomeUnknown(node.name, f"it did not arrive whole: {_last_line(result) or 'a file is another one'}")
         data, kind = (encrypt(result.stdout, passphrase), ".enc") if passphrase else (result.stdout, "")
         file = place / f"{node.name}.tar.gz{kind}"
@@ -128,25 +134,24 @@ def _fetch(name: str, place: Path, passphrase: bytes) -> Callable[[Node], Path]:
             # The folder is new: what is there is ours.
             file.unlink(missing_ok=True)
             raise UsageError(f"{file} cannot be written: {error.strerror}") from error
-        return file
+        return file, () if passphrase else secret_settings(files)
 
     return work
 
 
-def _is_whole(archive: bytes, name: str) -> bool:
-    """Has every file in it the digest that the backup's manifest says?"""
+def _verified_files(archive: bytes, name: str) -> dict[str, bytes] | None:
+    """Return the files of a backup by path; None unless each has the digest that the manifest states."""
     try:
         with tarfile.open(fileobj=io.BytesIO(archive), mode="r:gz") as made:
             files = {
-                member.name.removeprefix(f"{name}/"): hashlib.sha256(content.read()).hexdigest()
+                member.name.removeprefix(f"{name}/"): content.read()
                 for member in made
                 if member.isfile() and (content := made.extractfile(member))
             }
-            manifest = made.extractfile(f"{name}/manifest.json")
-            sums = json.loads(manifest.read())["files"] if manifest else {}
+        sums = json.loads(files.pop("manifest.json"))["files"]
     except (tarfile.TarError, EOFError, OSError, KeyError, ValueError):
-        return False
-    return all(sums.get(path) == digest for path, digest in files.items() if path != "manifest.json")
+        return None
+    return files if all(sums.get(path) == hashlib.sha256(data).hexdigest() for path, data in files.items()) else None
 
 
 def _why(outcome: Outcome[Any]) -> str:

@@ -21,6 +21,7 @@ class BackupRow:
         error: why there is none, or why it was not fetched; empty where all went well.
         fingerprint: which cluster it is of: the SHA-256 of its authkey and of its certificate authority, with a colon
             between them; each empty where there is none.
+        secrets: the settings in the fetched, unencrypted file that may contain secrets, as ``PATH: KEY, KEY``.
     """
 
     node: str
@@ -31,6 +32,7 @@ class BackupRow:
     fetched: str = ""
     error: str = ""
     fingerprint: str = ""
+    secrets: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,6 +9,8 @@ from pvefleet.status.backup_report import BackupReport, BackupRow
 from pvefleet.views.rows import Cell, Column, print_rows
 from pvefleet.views.words import count
 
+_MAX_LISTED = 10
+
 
 def print_backup(report: BackupReport, console: Console) -> None:
     """Print a line per node, and the command that decrypts what was fetched."""
@@ -24,6 +26,14 @@ def print_backup(report: BackupReport, console: Console) -> None:
             console.print(Text(path), soft_wrap=True)
         read = f"{report.encrypted} <FILE | tar -xz" if report.encrypted else "tar -xzf FILE"
         console.print(Text.assemble(("read it by  ", "hint"), read), soft_wrap=True)
+    if secrets := sorted({line for row in report.nodes for line in row.secrets}):
+        console.print()
+        console.print(Text("The fetched backups are not encrypted, and these settings may contain secrets:", "warn"))
+        for line in secrets[:_MAX_LISTED]:
+            console.print(Text(f"  {line}"), soft_wrap=True)
+        if more := secrets[_MAX_LISTED:]:
+            console.print(Text(f"  and {count(len(more), 'more file')}; --json lists all"))
+        console.print(Text("To encrypt the backups, add --with-secrets."))
 
 
 def _row(row: BackupRow) -> list[Cell]:
