@@ -22,11 +22,12 @@ _SSH_PORT = 22
 _SECONDS = 30.0
 
 # The key is the one that ssh offers first; the server's kinds are in the order in which it is best known.
+# $2 has the types of the keys that are already pinned.
 _ASK = """\
 for kind in rsa ecdsa ed25519; do
   [ ! -r "/root/.ssh/id_$kind.pub" ] || { sed 's/^/own /' "/root/.ssh/id_$kind.pub"; break; }
 done
-for kind in ed25519 ecdsa rsa; do
+for kind in $2 ed25519 ecdsa rsa; do
   shown=$(ssh-keyscan -T 5 -t "$kind" "$1" 2>/dev/null | grep -v '^#' | head -n 1)
   [ -z "$shown" ] || { echo "server $shown"; break; }
 done
@@ -58,13 +59,16 @@ def trust_qnetd(fleet: Fleet, address: str, *, fingerprint: str, yes: bool) -> T
     We log in there as we do on the nodes, through one of them where there is no way from here. The host key is trusted
     where it has the *fingerprint*, with *yes* without asking.
     """
+    from pvefleet.fleet.ssh import known_hosts
+
     inventory = fleet.inventory
     if inventory is None:
         raise UsageError("host keys are kept on the machine that connects, not on the node")
     ip_address(address)
+    pinned_types = known_hosts.read(inventory.known_hosts).key_types(address)
     nodes = tuple(fleet.connect_again(entry) for entry in fleet.targets)
     try:
-        asked = fleet.fan_out(lambda node: _ask(node, address), nodes=nodes, seconds=_SECONDS)
+        asked = fleet.fan_out(lambda node: _ask(node, address, pinned_types), nodes=nodes, seconds=_SECONDS)
         told = {one.node: one.value for one in asked if one.value is not None}
         lost = tuple(
             TrustRow(one.node, TrustState.UNREACHABLE, "", "", one.error.message if one.error else "no answer")
@@ -95,10 +99,10 @@ def trust_qnetd(fleet: Fleet, address: str, *, fingerprint: str, yes: bool) -> T
     return TrustReport(str(inventory.known_hosts), (server, *rows, *lost))
 
 
-def _ask(node: Node, address: str) -> _Told:
+def _ask(node: Node, address: str, pinned_types: Sequence[str]) -> _Told:
     from pvefleet.fleet.ssh.known_hosts import HostKey
 
-    said = node.run(("/bin/sh", "-c", _ASK, "pvefleet-ask", address), timeout=_SECONDS).text
+    said = node.run(("/bin/sh", "-c", _ASK, "pvefleet-ask", address, " ".join(pinned_types)), timeout=_SECONDS).text
     lines = dict(line.split(" ", 1) for line in said.splitlines() if " " in line)
     words = lines.get("server", "").split()
     return _Told(lines.get("own", ""), HostKey(address, words[1], words[2]) if len(words) > 2 else None)

@@ -130,7 +130,7 @@ class Logins:
         name = next(one for one in (plain, *(f"{plain}-{number}" for number in range(2, 99))) if one not in taken)
         entry = GatewayEntry(name, settings.endpoint, settings.user, settings.identity or self.wanted.identity)
         with self.fleet.waits.answers([name]):
-            key = hostkeys.fetch(entry, seconds=self.fleet.policy.connect_seconds)
+            key = hostkeys.fetch(entry, seconds=self.fleet.policy.connect_seconds, prefer=self._known.key_types(name))
         self._agree(key, str(entry.endpoint), "")
         self.gateways.append(entry)
         return name

@@ -35,7 +35,7 @@ def judge(fleet: Fleet, inventory: Inventory, shown_at: str, key: HostKey, *, fi
 
     Args:
         shown_at: the address that showed it.
-        key: what was shown, under the name that it is kept by.
+        key: the key that the server showed when asked for the pinned key types first, under the name to pin.
         fingerprint: trust it if, and only if, it has this one; empty: the operator is asked.
         yes: trust it without asking.
     """
@@ -47,8 +47,13 @@ def judge(fleet: Fleet, inventory: Inventory, shown_at: str, key: HostKey, *, fi
     known = known_hosts.known(inventory.known_hosts, key.name)
     if any(one.base64 == key.base64 for one in known):
         return row(TrustState.KNOWN)
-    if any(one.type == key.type for one in known):
-        note = f"another {key.type} key is on record; was the machine reinstalled? Then remove that line first"
+    if known:
+        # The server was asked for the pinned key types first. A key of another type means that it has none of them.
+        pins = ", ".join(f"{pin.fingerprint} ({pin.type}, line {pin.line})" for pin in known)
+        note = (
+            f"the host key does not match the pinned {pins}. If {key.name} was reinstalled, remove its lines from "
+            "the known_hosts file and run this command again"
+        )
         return row(TrustState.CHANGED, note)
     if fingerprint and fingerprint != key.fingerprint:
         return row(TrustState.MISMATCH, f"you gave {fingerprint}")
@@ -76,17 +81,19 @@ def _one(fleet: Fleet, inventory: Inventory, entry: NodeEntry | GatewayEntry, fi
 
 
 def _shown(fleet: Fleet, inventory: Inventory, entry: NodeEntry | GatewayEntry) -> HostKey:
-    seconds = fleet.policy.connect_seconds
+    from pvefleet.fleet.ssh import known_hosts
+
+    seconds, known = fleet.policy.connect_seconds, known_hosts.read(inventory.known_hosts)
     if fleet.stands_on:
         from pvefleet.fleet.ssh.system_login import scan
 
-        return scan(entry, seconds)
+        return scan(entry, seconds, known.keys(entry.name))
     from pvefleet.fleet.ssh import hostkeys
     from pvefleet.fleet.ssh.connect import shown_host_key
 
     if isinstance(entry, GatewayEntry):
-        return hostkeys.fetch(entry, seconds=seconds)
-    return shown_host_key(entry, inventory, passphrase=fleet.passphrase, seconds=seconds)
+        return hostkeys.fetch(entry, seconds=seconds, prefer=known.key_types(entry.name))
+    return shown_host_key(entry, inventory, passphrase=fleet.passphrase, seconds=seconds, known=known)
 
 
 def _require_writable(known_hosts: Path) -> None:

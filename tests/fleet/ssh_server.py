@@ -61,6 +61,7 @@ class SshServer:
 
     def __init__(self, host_key: paramiko.PKey, behaviour: Behaviour | None = None, host: str = "127.0.0.1") -> None:
         self.host_key = host_key
+        self.other_host_keys: list[paramiko.PKey] = []
         self.behaviour = behaviour or Behaviour()
         self.logins = 0
         self.busiest = 0
@@ -111,7 +112,8 @@ class SshServer:
     def _speak(self, client: socket.socket) -> None:
         self.count(+1)
         transport = paramiko.Transport(client)
-        transport.add_server_key(self.host_key)
+        for key in (self.host_key, *self.other_host_keys):
+            transport.add_server_key(key)
         self._transports.append(transport)
         transport.start_server(server=_Interface(self, transport), event=threading.Event())
 

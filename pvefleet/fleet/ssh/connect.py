@@ -63,9 +63,10 @@ def shown_host_key(
 
     The gateway's own key must be pinned: *known* is as for :func:`ssh_nodes`.
     """
-    finder = _route_finder((entry,), inventory, Keyring(passphrase), known or read(inventory.known_hosts))
+    known = known or read(inventory.known_hosts)
+    finder = _route_finder((entry,), inventory, Keyring(passphrase), known)
     try:
-        return fetch(entry, seconds=seconds, routes=finder.direct(entry))
+        return fetch(entry, seconds=seconds, routes=finder.direct(entry), prefer=known.key_types(entry.name))
     finally:
         finder.close()
 

@@ -77,14 +77,14 @@ class NodeConnection(Connection):  # type: ignore[misc]
         progress.stage = Stage.GREETING
         left = max(0.1, deadline.left)
         # A key that is pinned is asked for first.
-        pinned = [kind for key in known.keys(name) for kind in _SIGNATURES.get(key.type, (key.type,))]
+        pinned = known.key_types(name)
 
         def transport(stream: Any, **options: Any) -> Transport:
             tune(stream)
             made = Transport(stream, **options)
             made.handshake_timeout = left
             security = made.get_security_options()
-            security.key_types = _first(pinned, security.key_types)
+            prefer_key_types(made, pinned)
             security.ciphers = _first(_FAST_CIPHERS, security.ciphers)
             progress.transport = made
             return made
@@ -139,6 +139,13 @@ class _Pinned(MissingHostKeyPolicy):
         if all(known.base64 != shown.base64 for known in pinned):
             raise HostKeyChangedError(shown, self._known)
         self._progress.stage = Stage.LOGIN
+
+
+def prefer_key_types(transport: Transport, key_types: Sequence[str]) -> None:
+    """Make *transport* ask for a host key of one of these types before any other, in their order."""
+    algorithms = [algorithm for key_type in key_types for algorithm in _SIGNATURES.get(key_type, (key_type,))]
+    security = transport.get_security_options()
+    security.key_types = _first(algorithms, security.key_types)
 
 
 def _first(wanted: Sequence[str], offered: Sequence[str]) -> tuple[str, ...]:

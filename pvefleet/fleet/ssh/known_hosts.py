@@ -69,6 +69,10 @@ class KnownHosts:
             if not line.revoked and _matches(line.hosts, name)
         )
 
+    def key_types(self, name: str) -> tuple[str, ...]:
+        """Return the types of the keys pinned under *name*, in the order of the file."""
+        return tuple(key.type for key in self.keys(name))
+
     def with_keys(self, keys: Iterable[HostKey]) -> KnownHosts:
         """Return the same with further keys pinned under their names, for as long as this is kept."""
         more = tuple(_Line(key.line, False, key.name, key.type, key.base64) for key in keys)

@@ -138,8 +138,8 @@ def log_in(entry: NodeEntry, inventory: Inventory, seconds: float) -> Master:
             one.close()
 
 
-def scan(entry: NodeEntry | GatewayEntry, seconds: float) -> HostKey:
-    """Return a host key that a machine shows: one that its cluster knows, else the one that ssh prefers."""
+def scan(entry: NodeEntry | GatewayEntry, seconds: float, pinned: Sequence[HostKey] = ()) -> HostKey:
+    """Return a host key of *entry*: the key that its cluster knows, a *pinned* key, or the key that ssh prefers."""
     place = entry.endpoint
     argv = ("ssh-keyscan", "-T", str(ceil(seconds)), "-p", str(place.port), "--", place.host)
     lines = LocalNode(entry.name).run(argv, timeout=seconds + 2).text.splitlines()
@@ -147,5 +147,8 @@ def scan(entry: NodeEntry | GatewayEntry, seconds: float) -> HostKey:
     if not shown:
         raise unreachable(entry.name, [(str(place), OVERRUN[Stage.CONNECTING])])
     known = entry.host_keys if isinstance(entry, NodeEntry) else ()
-    kind, key = max(shown, key=lambda one: (" ".join(one) in known, one[0] == "ssh-ed25519", one))
+    pins = [[pin.type, pin.base64] for pin in pinned]
+    kind, key = max(
+        shown, key=lambda words: (" ".join(words) in known, words in pins, words[0] == "ssh-ed25519", words)
+    )
     return HostKey(entry.name, kind, key)
