@@ -315,10 +315,9 @@ def reset(c):
 
       fab cluster.reset pve04 --plan
     """
-    from pvefleet.joining.reset_node import ResetNode
+    from pvefleet.joining.membership_command import reset as procedure
 
-    (target,) = c.fleet.targets
-    return ResetNode(target.name)
+    return procedure(c.fleet)
 
 
 @fleet(

@@ -18,6 +18,7 @@ from pvefleet.app.consent import consent
 from pvefleet.app.registry import view_of
 from pvefleet.core.node import Node
 from pvefleet.core.remote_files import script
+from pvefleet.facts.black_box import KEY_MARK
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.places import typed_path
 from pvefleet.status import prepare_node
@@ -42,7 +43,7 @@ def install(fleet: Fleet, *, file: str, plan: bool, yes: bool) -> AgentReport:
     if not (names := _agreed(fleet, report, plan=plan, yes=yes)):
         return _with(report, (), task)
     keys = {
-        entry.name: f"{found[entry.name]['key']} {installation.KEY_MARK}{entry.pve_name}"
+        entry.name: f"{found[entry.name]['key']} {KEY_MARK}{entry.pve_name}"
         for entry in fleet.entries
         if "key" in found[entry.name]
     }

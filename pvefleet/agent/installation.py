@@ -5,13 +5,10 @@ from __future__ import annotations
 import shlex
 
 from pvefleet.engine.guard import BASE
-from pvefleet.facts.black_box import FOLDER
+from pvefleet.facts.black_box import FOLDER, KEY_MARK, UNIT
 from pvefleet.status.prepare_node import DROP_IN, KEYS_DIR
 
 PROGRAM = "/usr/local/sbin/pvefleet"
-UNIT = "pvefleet-blackbox"
-KEY_MARK = "pvefleet-agent:"
-"""With a node's name, the comment of its root's key: by that the agent tells its own lines from an operator's."""
 _KEYS = f"{KEYS_DIR}/authorized_keys.root"
 _CONF = "/etc/corosync/corosync.conf"
 _UNITS = "/etc/systemd/system"

@@ -1,4 +1,4 @@
-"""``cluster.create``, ``cluster.join``, ``cluster.remove``: from a command line to the procedure."""
+"""``cluster.create``, ``cluster.join``, ``remove`` and ``reset``: from a command line to the procedure."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ from pvefleet.joining.create import Create
 from pvefleet.joining.join import Join, Transport
 from pvefleet.joining.preflight_command import ask_pairs, require_cluster
 from pvefleet.joining.remove_node import RemoveNode
+from pvefleet.joining.reset_node import ResetNode
 
 
 def create(fleet: Fleet, name: str, *, addresses: Sequence[str], votes: str) -> Informed:
@@ -108,6 +109,21 @@ def _own_key(entry: NodeEntry, facts: ClusterFacts) -> str:
     # The agent offers all that it has: the first one that the node accepts has let us in.
     seen = next((node.preflight.keys.value for node in facts.seen if node.name == entry.name and node.preflight), None)
     return next((key for key in agent_keys() if seen is not None and key in seen.accepted), "")
+
+
+def reset(fleet: Fleet) -> ResetNode:
+    """Return the procedure that separates the target from its cluster without locking the operator out."""
+    (target,) = fleet.targets
+    if target.name in (fleet.here, fleet.stands_on):
+        return ResetNode(target.name, login_keys=())
+    if fleet.stands_on:
+        lines = [_roots_key(target)]
+    else:
+        from pvefleet.fleet.ssh.identity import default_public_keys, public_half
+
+        lines = [public_half(target.identity)] if target.identity else list(default_public_keys())
+    keys = {words[1] for words in map(str.split, lines) if words[1:]}
+    return ResetNode(target.name, login_keys=tuple(sorted(keys)) or None)
 
 
 def remove(fleet: Fleet, *, dead: bool, off: Sequence[str], drain: bool = False) -> RemoveNode:

@@ -45,6 +45,8 @@ class ResetNode(Procedure[Premise]):
 
     Attributes:
         accepted: the risks that were taken, as ``CODE:SUBJECT``.
+        login_keys: the public keys, in base64, that pvefleet may log in with. They stay authorized even if they belong
+            to a member. None if they are unknown: then /etc/pve/priv/authorized_keys is left unchanged.
     """
 
     name: ClassVar[str] = "cluster.reset"
@@ -54,6 +56,7 @@ class ResetNode(Procedure[Premise]):
 
     node: str
     accepted: tuple[str, ...] = ()
+    login_keys: tuple[str, ...] | None = None
 
     @property
     def summary(self) -> str:
@@ -73,7 +76,10 @@ class ResetNode(Procedure[Premise]):
     @property
     def afterwards(self) -> tuple[str, ...]:
         """What the operator can do from now on."""
-        return (f"{self.node} is on its own now, and can join a cluster",)
+        keys = f"the other members' root keys were removed from {self.node}, except a key that this run logs in with"
+        if self.login_keys is None:
+            keys = f"{self.node} still accepts the members' root keys: remove them from /etc/pve/priv/authorized_keys"
+        return (f"{self.node} is on its own now, and can join a cluster", keys)
 
     def told(self, premise: Premise) -> tuple[str, ...]:
         """Return the same, and what is to become of a QDevice that could not be removed yet."""
@@ -112,7 +118,7 @@ class ResetNode(Procedure[Premise]):
                 partial(separation.watchdog_released, node=node),
                 partial(detached.idle, node=node, task=separation.TASK),
             ),
-            act=(separate(node, premise.storages, premise.elsewhere),),
+            act=(separate(node, premise.storages, premise.elsewhere, self.login_keys),),
             done=(partial(separation.on_its_own, node=node),),
             settled=(partial(separation.ended, node=node, storages=premise.storages),),
             watch=(ended(node, separation.TASK),),

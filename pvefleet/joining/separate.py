@@ -7,13 +7,16 @@ manager takes the others for dead and recovers their guests, and replication ove
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED, Command
+from pvefleet.facts import black_box
 from pvefleet.facts.detached import UNIT
 from pvefleet.joining import checks as joining
 from pvefleet.joining.separation import GONE, TASK
+from pvefleet.status.prepare_node import KEYS_DIR
 
 SECONDS = 180.0
 """So long it may take: stopping services took up to 22 s, and an HA agent may take its time."""
@@ -61,6 +64,15 @@ back() {{
   systemctl reset-failed pve-cluster corosync 2>/dev/null
   systemctl start pve-cluster
 }}
+# drop_keys FILE MARK: remove the keys whose comment is MARK followed by the name of another member.
+drop_keys() {{
+  [ -s "$1" ] || return 0
+  (umask 077; awk -v mark="$2" -v own="$own" -v members=" $members " -v keep="$login_keys" '
+    BEGIN {{ split(keep, keys, " "); for (i in keys) login[keys[i]] }}
+    {{ name = substr($NF, length(mark) + 1); sub(/[.].*/, "", name) }}
+    index($NF, mark) != 1 || name == own || $(NF - (NF > 1)) in login {{ print; next }}
+    mark == "root@" && !index(members, " " name " ")' "$1" >"$1.pvefleet") && mv -T "$1.pvefleet" "$1"
+}}
 # Without pmxcfs this finds nothing. It is looked at again once that runs for this script alone.
 found=$(unproven)
 [ -z "$found" ] || refuse "$found"
@@ -85,9 +97,15 @@ if [ -n "$found" ]; then
   systemctl stop {_GUARD}.timer
   refuse "$found"
 fi
+# The keys go first: a second attempt could no longer tell who the members were.
+members=$({{ ls /etc/pve/nodes; sed -n 's/^[[:space:]]*name://p' /etc/corosync/corosync.conf; }} 2>/dev/null | xargs)
+drop_keys {KEYS_DIR}/authorized_keys.root {black_box.KEY_MARK} || fail "cannot remove the agent's keys"
+[ -z "$drop_root_keys" ] || drop_keys /etc/pve/priv/authorized_keys root@ || fail "cannot remove the members' root keys"
 rm -f /etc/pve/corosync.conf /etc/pve/ha/manager_status /etc/pve/ha/crm_commands || fail "/etc/pve takes no writes"
 for file in {" ".join(GONE)}; do rm -f "/etc/pve/$file"; done
 find /etc/pve/nodes -mindepth 1 -maxdepth 1 -type d ! -name "$own" -exec rm -r '{{}}' +
+systemctl stop {black_box.UNIT}.service 2>/dev/null
+rm -rf {black_box.FOLDER}/blackbox.zip {black_box.LAST_SEEN} {black_box.PEERS} || fail "cannot remove the black box"
 # A QNetd server on this node is another cluster's.
 find /etc/corosync -mindepth 1 ! -path '/etc/corosync/uidgid.d*' ! -path '/etc/corosync/qnetd*' -delete
 find /var/lib/corosync -mindepth 1 -delete
@@ -107,14 +125,20 @@ echo "the node is on its own"
 """
 
 
-def separate(node: str, storages: Sequence[str], elsewhere: Sequence[int] = ()) -> Command:
+def separate(
+    node: str, storages: Sequence[str], elsewhere: Sequence[int] = (), login_keys: Sequence[str] | None = None
+) -> Command:
     """Return the command that starts the separation, detached. It refuses before it stops anything.
 
     *storages* are disabled, because the cluster uses them as well. *elsewhere* are the guests of other nodes whose
-    configuration may go: others were seen to have it.
+    configuration may go: others were seen to have it. For *login_keys* see ``ResetNode``.
     """
-    argv = ("/bin/sh", "-c", _SEPARATE, "pvefleet-separate", ",".join(map(str, elsewhere)), *storages)
+    settings = (
+        f"login_keys={shlex.quote(' '.join(login_keys or ()))} drop_root_keys={'' if login_keys is None else 1}\n"
+    )
+    argv = ("/bin/sh", "-c", settings + _SEPARATE, "pvefleet-separate", ",".join(map(str, elsewhere)), *storages)
     note = (
-        "stop pve-cluster and corosync; pmxcfs -l; rm corosync.conf, authkey, the other nodes' directories; start again"
+        "stop pve-cluster and corosync; pmxcfs -l; rm corosync.conf, authkey, the other nodes' directories and root "
+        "keys, the black box; start again"
     )
     return detached.start(node, TASK, argv, seconds=SECONDS, note=note)

@@ -6,6 +6,7 @@ import re
 import shutil
 import subprocess
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -84,11 +85,13 @@ class Machine:
             (root / "shims" / name).write_text(f"#!/bin/sh\n{text}\n")
             (root / "shims" / name).chmod(0o755)
 
-    def separate(self, *storages: str, elsewhere: tuple[int, ...] = (100,)) -> subprocess.CompletedProcess[str]:
+    def separate(
+        self, *storages: str, elsewhere: tuple[int, ...] = (100,), **options: Any
+    ) -> subprocess.CompletedProcess[str]:
         """Run what the detached unit runs, as systemd hands it on."""
-        argv = separate("pve03", storages, elsewhere).argv
+        argv = separate("pve03", storages, elsewhere, **options).argv
         script = [_UNSET.sub("", word).replace("$$", "$") for word in argv[argv.index("/bin/sh", 1) :]]
-        for part in ("/etc/pve", "/etc/corosync", "/var/lib/corosync", "/run/pve-cluster.pid"):
+        for part in ("/etc/pve", "/etc/corosync", "/etc/ssh", "/var/lib", "/run/pve-cluster.pid"):
             script = [word.replace(part, f"{self.root}{part}") for word in script]
         environment = {
             "PATH": f"{self.root / 'shims'}:/usr/bin:/bin",
@@ -195,6 +198,62 @@ def test_one_that_appears_right_before_the_removal_is_kept_and_the_services_run_
         "start corosync pve-ha-crm pve-ha-lrm pvescheduler",
         "stop pvefleet-reset-guard.timer",
     ]
+
+
+AGENT_KEYS, CLUSTER_KEYS = "etc/ssh/pvefleet/authorized_keys.root", "etc/pve/priv/authorized_keys"
+AGENT = "var/lib/pvefleet/agent"
+
+
+def install_keys_and_black_box(machine: Machine) -> None:
+    """pve01 has a directory in /etc/pve/nodes. pve02 is only in the nodelist."""
+    nodes = ("pve01", "pve02", "pve03")
+    files = {
+        AGENT_KEYS: "ssh-rsa ADMIN admin\n" + "".join(f"ssh-rsa KEY{node} pvefleet-agent:{node}\n" for node in nodes),
+        CLUSTER_KEYS: "\nssh-rsa ADMIN root@laptop\n" + "".join(f"ssh-rsa KEY{node} root@{node}\n" for node in nodes),
+        "etc/corosync/corosync.conf": "nodelist {\n  node {\n    name: pve02\n  }\n}\n",
+        **{f"{AGENT}/{name}": "x" for name in ("blackbox.zip", "last-seen/pve01.zip", "peers.json", "version")},
+    }
+    for name, text in files.items():
+        (machine.root / name).parent.mkdir(parents=True, exist_ok=True)
+        (machine.root / name).write_text(text)
+
+
+def authorized(machine: Machine, file: str) -> list[str]:
+    return (machine.root / file).read_text().split()[1::3]
+
+
+def test_reset_removes_the_agents_keys_of_other_members_and_the_black_box(machine: Machine) -> None:
+    install_keys_and_black_box(machine)
+
+    assert machine.separate().returncode == 0
+
+    assert authorized(machine, AGENT_KEYS) == ["ADMIN", "KEYpve03"]
+    assert [name for name in machine.files() if name.startswith(AGENT)] == [f"{AGENT}/version"]
+    # The key of this login is unknown, and may be a member's.
+    assert authorized(machine, CLUSTER_KEYS) == ["ADMIN", "KEYpve01", "KEYpve02", "KEYpve03"]
+
+
+@pytest.mark.parametrize(
+    ("login", "kept"), [("ADMIN", ["ADMIN", "KEYpve03"]), ("KEYpve01", ["ADMIN", "KEYpve01", "KEYpve03"])]
+)
+def test_reset_removes_the_members_root_keys_except_the_login_key(
+    machine: Machine, login: str, kept: list[str]
+) -> None:
+    install_keys_and_black_box(machine)
+
+    assert machine.separate(login_keys=(login,)).returncode == 0
+
+    assert (authorized(machine, AGENT_KEYS), authorized(machine, CLUSTER_KEYS)) == (kept, kept)
+    assert (machine.root / AGENT_KEYS).stat().st_mode & 0o777 == 0o600
+
+
+def test_a_refused_reset_keeps_the_keys_and_the_black_box(machine: Machine) -> None:
+    install_keys_and_black_box(machine)
+    before = machine.files()
+
+    assert machine.separate(elsewhere=()).returncode == REFUSED
+
+    assert (machine.files(), len(authorized(machine, AGENT_KEYS))) == (before, 4)
 
 
 def test_no_word_is_handed_to_systemd_that_it_would_change() -> None:

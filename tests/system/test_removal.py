@@ -11,6 +11,7 @@ from lab.client import Lab
 from lab.launch import free_block
 from tests.lab.pve.holding import Shell
 from tests.support.changing import Changing, resume
+from tests.support.corosync_lab import sh
 from tests.support.labs import shared
 from tests.system.conftest import Operator
 
@@ -64,6 +65,7 @@ def test_a_node_that_was_removed_and_boots_again_is_reset(operator: Operator, la
     assert operator.until(("CFG-E-0009", "pve03")).exit == 5
     operator.change(tmp_path, "-H", "pve03", "cluster.reset", "--confirm", "reset pve03")
     assert operator.until(("CLU-W-0001", "pve03")).exit == 4
+    assert sh(lab, "pve03", "grep -o 'root@pve0.$' /etc/pve/priv/authorized_keys")[1].split() == ["root@pve03"]
 
 
 def test_a_join_that_hangs_as_nothing_gets_through_is_reset_and_joins_again(

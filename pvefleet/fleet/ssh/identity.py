@@ -134,6 +134,14 @@ def agent_keys() -> tuple[str, ...]:
         return tuple(_line(key.asbytes()) for key in keys)
 
 
+def default_public_keys() -> tuple[str, ...]:
+    """Return the public keys that a login without a configured identity may use."""
+    keys = list(agent_keys())
+    with suppress(RuntimeError):  # a user without a home
+        keys += filter(None, (public_half(Path(name).expanduser()) for name in _USUAL))
+    return tuple(keys)
+
+
 def _line(blob: bytes) -> str:
     return f"{_field(blob)[0].decode()} {base64.b64encode(blob).decode()}"
 
