@@ -22,6 +22,8 @@ _LAB = re.compile(r"<!-- lab\n(.*?)-->\s*", re.DOTALL)
 _SEVERAL = {"if": "when", "before": "before", "after": "after"}
 _ITEMS = (*_SEVERAL, "each", "ask", "human", "within")
 _FENCES = {"sh": "ours", "console": "native"}
+_MAX_NESTING = 19
+"""markdown-it silently drops the content below this level. A list takes two levels."""
 _TEXTS, _CODES = ("when", "touches", "takes", "for", "next"), ("fits", "unless", "causes")
 
 
@@ -35,7 +37,11 @@ def read(text: str, *, name: str, language: str, file: str) -> Runbook:
     table = _FrontMatter(file, text[: front.end()], _toml(file, text, front))
     # Blank lines in the place of the front matter: lines keep their numbers.
     body = "\n" * text.count("\n", 0, front.end()) + text[front.end() :]
-    blocks = SyntaxTreeNode(MarkdownIt("commonmark").parse(body)).children
+    # Only the block structure is needed. Parsing inline markup can recurse without bound.
+    tokens = MarkdownIt("commonmark").disable("inline").parse(body)
+    if deep := next((token for token in tokens if token.map and token.level >= _MAX_NESTING), None):
+        raise RunbookError(file, (deep.map or [0])[0] + 1, "lists or quotations are nested too deeply")
+    blocks = SyntaxTreeNode(tokens).children
     headings = [at for at, block in enumerate(blocks) if block.tag in ("h1", "h2")]
     if [blocks[at].tag for at in headings] != ["h1", *["h2"] * (len(headings) - 1)] or headings[0] or not headings[1:]:
         line = next((_line(blocks[at]) for at in headings[1:] if blocks[at].tag == "h1"), 1)

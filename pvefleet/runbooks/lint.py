@@ -14,7 +14,8 @@ from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.runbooks.filled import Filled, FilledStep, NativeCommand
 from pvefleet.runbooks.filling import PROGRAMS, fill, is_for, templates_for
 from pvefleet.runbooks.parameters import resolve
-from pvefleet.runbooks.runbook import Runbook, RunbookError, WrittenStep
+from pvefleet.runbooks.runbook import Piece, Runbook, RunbookError, WrittenStep
+from pvefleet.runbooks.templates import lines_with_quoted_values
 from pvefleet.runbooks.values import GuestValue, JobValue, cluster_values
 
 Read = Callable[[Sequence[str]], Mapping[str, Any]]
@@ -26,6 +27,8 @@ _FOLDERS = frozenset({"cluster.backup", "cluster.preflight"})
 _NATIVE_GUEST = re.compile(r"\b(?:qm|pct) (?!create|restore)[a-z]+ (\d+)\b")
 _NUMBER = re.compile(r"(?<![\w-])\d{3,}(?![\w-])")
 _CODE = re.compile(r"\b[A-Z]{3}-[EWI]-\d{4}\b")
+_TEST = re.compile(r": `([^`]+)`$")
+_QUOTED_VALUE = "a value stands inside quotes. pvefleet quotes values itself: write 'text '{{ value }}' text'"
 
 
 def sample_values(cluster: str, entries: Sequence[NodeEntry]) -> dict[str, Any]:
@@ -47,6 +50,8 @@ def mistakes(runbook: Runbook, values: Mapping[str, Any], read: Read, guests: Co
     for code in (*runbook.fits, *runbook.unless, *runbook.causes, *of_parameters):
         if not any(kind.startswith(code) for kind in CATALOGUE):
             yield f"{runbook.file}: there is no finding {code}"
+    for line in sorted({line for piece in _commands(runbook) for line in lines_with_quoted_values(piece)}):
+        yield f"{runbook.file}: line {line}: {_QUOTED_VALUE}"
     try:
         templates = templates_for(runbook, values, str)
         is_for(runbook, templates)
@@ -70,6 +75,16 @@ def mistakes(runbook: Runbook, values: Mapping[str, Any], read: Read, guests: Co
         ):
             found.append(f"the default of {one.name}: there is no {one.kind} {one.default.text}")
     yield from (f"{runbook.file}: {text}" for text in dict.fromkeys(found))
+
+
+def _commands(runbook: Runbook) -> Iterator[Piece]:
+    """Yield every template that renders to command lines."""
+    yield from (runbook.then, runbook.lab)
+    for step in runbook.steps:
+        yield from (step.ours, step.native, step.lab)
+        for condition in (*step.when, *step.before, *step.after):
+            if test := _TEST.search(condition.text):
+                yield Piece(test[1], condition.line)
 
 
 def command_mistakes(

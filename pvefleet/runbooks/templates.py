@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import Any
 
 from jinja2 import StrictUndefined, TemplateError, TemplateSyntaxError
-from jinja2.sandbox import ImmutableSandboxedEnvironment
 
+from pvefleet.runbooks import shell_quoting, template_limits
 from pvefleet.runbooks.runbook import Piece, RunbookError
+from pvefleet.runbooks.template_limits import Budget, LimitedEnvironment, charge, charged_to
 from pvefleet.runbooks.values import NodeValue
 
 _MARKUP = re.compile(r"[\\`*<>\[\]&|]|(?<!\w)_|_(?!\w)")
@@ -22,8 +22,12 @@ _MARKUP = re.compile(r"[\\`*<>\[\]&|]|(?<!\w)_|_(?!\w)")
 def _words(value: Any, name: Callable[[Any], str] = str) -> list[str]:
     """Return a value as words, none of which can begin another line."""
     several = isinstance(value, Iterable) and not isinstance(value, str)
-    texts = (name(one) for one in (value if several else [value]))
-    return ["".join(sign if sign.isprintable() else " " for sign in text) for text in texts]
+    texts = (shell_quoting.unmarked(name(one)) for one in (value if several else [value]))
+    return [text if text.isprintable() else _printable(text) for text in texts]
+
+
+def _printable(text: str) -> str:
+    return "".join(character if character.isprintable() else " " for character in text)
 
 
 def _own_name(value: Any) -> str:
@@ -38,14 +42,15 @@ def as_text(value: str) -> str:
 _FORMS: Mapping[str, Callable[[Any], str]] = {
     "plain": lambda value: ", ".join(_words(value)),
     "prose": lambda value: as_text(", ".join(_words(value))),
-    "ours": lambda value: shlex.join(_words(value)),
-    "native": lambda value: shlex.join(_words(value, _own_name)),
+    "ours": lambda value: shell_quoting.marked(_words(value)),
+    "native": lambda value: shell_quoting.marked(_words(value, _own_name)),
 }
+_COMMAND_FORMS = ("ours", "native")
 
 
 @cache
-def _environment(form: str) -> ImmutableSandboxedEnvironment:
-    return ImmutableSandboxedEnvironment(
+def _environment(form: str) -> LimitedEnvironment:
+    return LimitedEnvironment(
         undefined=StrictUndefined,
         finalize=partial(_finished, form),
         trim_blocks=True,
@@ -59,7 +64,9 @@ def _environment(form: str) -> ImmutableSandboxedEnvironment:
 def _finished(form: str, value: Any) -> str:
     if value is None:
         raise TemplateError("a value that it names is none")
-    return _FORMS[form](value)
+    text = _FORMS[form](template_limits.charged(value))
+    charge(len(text), operations=0)
+    return text
 
 
 @cache
@@ -72,23 +79,45 @@ def _expression(text: str) -> Any:
     return _environment("plain").compile_expression(text, undefined_to_none=False)
 
 
+def lines_with_quoted_values(piece: Piece) -> list[int]:
+    """Return the lines of the file at which a command template has a value inside quotes, in any of its branches."""
+    lines: dict[int, str] = {}
+    try:
+        for first, kind, text in _environment("native").lex(piece.text):
+            if kind in ("data", "variable_begin"):
+                parts = text.split("\n") if kind == "data" else [shell_quoting.marked([""])]
+                for line, part in enumerate(parts, piece.line + first - 1):
+                    lines[line] = lines.get(line, "") + part
+    except TemplateSyntaxError:
+        return []  # Rendering the template reports the error.
+    return [line for line, text in lines.items() if shell_quoting.has_quoted_value(text)]
+
+
 @dataclass(frozen=True, slots=True)
 class Templates:
     """Fills the pieces of one file in; whatever goes wrong is a RunbookError with the line."""
 
     file: str
     values: Mapping[str, Any]
+    budget: Budget = field(default_factory=Budget)
+    """Shared by all pieces of the runbook, so that ``each`` cannot multiply the limit."""
+
+    def __post_init__(self) -> None:
+        if not self.budget.limit:
+            self.budget.allow_for(nodes=len(self.values["nodes"]), guests=len(self.values["guests"]))
 
     def plus(self, values: Mapping[str, Any]) -> Templates:
         """Return the same with more values."""
-        return Templates(self.file, {**self.values, **values})
+        return Templates(self.file, {**self.values, **values}, self.budget)
 
     def text(self, piece: Piece, form: str = "prose") -> str:
         """Return a template filled in; *form* is ``prose``, ``plain``, ``ours`` or ``native``."""
-        if "{" not in piece.text:
-            return piece.text
         with self.at(piece):
-            return str(_template(form, piece.text).render(self.values))
+            charge(len(piece.text))
+            if "{" not in piece.text:
+                return piece.text
+            text = str(_template(form, piece.text).render(self.values))
+            return "\n".join(map(shell_quoting.place_values, text.split("\n"))) if form in _COMMAND_FORMS else text
 
     def lines(self, piece: Piece, form: str) -> list[str]:
         """Return its lines, without those that are empty or a comment."""
@@ -98,14 +127,27 @@ class Templates:
     def value(self, piece: Piece) -> Any:
         """Return what an expression comes to. A name that there is not fails as soon as it is used."""
         with self.at(piece):
+            charge(len(piece.text))
             return _expression(piece.text)(self.values)
 
     @contextmanager
     def at(self, piece: Piece) -> Iterator[None]:
         """Tell what fails inside as a mistake at that place of the file."""
         try:
-            yield
+            with charged_to(self.budget):
+                yield
         except TemplateSyntaxError as error:
             raise RunbookError(self.file, piece.line + error.lineno - 1, str(error.message)) from error
-        except (TemplateError, ArithmeticError, AttributeError, LookupError, TypeError, ValueError) as error:
+        except (RecursionError, SyntaxError, MemoryError) as error:
+            # Python's compiler raises the last two for code that is nested too deeply.
+            raise RunbookError(self.file, piece.line, "the template is nested too deeply, or calls itself") from error
+        except (
+            TemplateError,
+            AssertionError,
+            ArithmeticError,
+            AttributeError,
+            LookupError,
+            TypeError,
+            ValueError,
+        ) as error:
             raise RunbookError(self.file, piece.line, str(error)) from error
