@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import os
+import stat
 from collections.abc import Iterator
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from difflib import get_close_matches
 from importlib.resources import files
 from importlib.resources.abc import Traversable
@@ -18,6 +21,19 @@ from pvefleet.runbooks.runbook import Runbook
 
 ENGLISH = "en"
 _TRANSLATED = {".fr.md": "fr"}
+MAX_BYTES = 100_000
+SHIPPED = frozenset(
+    (
+        *("ceph-dead-disk", "ceph-dead-host", "ceph-full", "certificates"),
+        *("change-corosync-addresses", "corosync-will-not-start", "disk-full", "encrypted-datasets"),
+        *("guest-from-backup", "guest-locked", "ha-failover-test", "join-failed"),
+        *("lost-node", "lost-quorum", "lost-quorum-qdevice", "lost-quorum-two-nodes"),
+        *("nodes-rebooted", "pmxcfs-hangs", "replace-node", "replication-broken"),
+        *("restore-node", "rolling-reboot", "site-power", "split-brain"),
+        *("storage-hangs", "upgrade-8-to-9", "web-interface-down"),
+    )
+)
+"""In a checkout, a user's runbooks may be in the same directory as these."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,12 +44,38 @@ class RunbookFile:
     language: str
     place: Traversable
     own: bool
+    typed: bool = False
+    """True if the operator named this path on the command line."""
 
     def read(self) -> Runbook:
         """Return what it says; raise UsageError where it cannot be read, or is no runbook."""
         place = self.place
+        if isinstance(place, Path):
+            if self.own and not self.typed:
+                _refuse_planted(place)
+            _refuse_oversized(place)
         text = toml_text(place) if isinstance(place, Path) else place.read_text(encoding="utf-8")
-        return grammar.read(text, name=self.name, language=self.language, file=str(place))
+        return replace(grammar.read(text, name=self.name, language=self.language, file=str(place)), own=self.own)
+
+
+def _refuse_planted(file: Path) -> None:
+    """Apply the ownership rule of hosts.toml to a runbook and to its directory."""
+    for path in (file, file.parent):
+        with suppress(OSError):  # Reading the file reports the error.
+            if path.parent.stat().st_mode & stat.S_IWOTH and path.lstat().st_uid not in (0, os.geteuid()):
+                raise UsageError(
+                    f"{file} is not trusted: {path} belongs to another user and is in a world-writable directory",
+                    hint=f"remove the file, or review it and name it by its path: fab runbook.show {file}",
+                )
+
+
+def _refuse_oversized(file: Path) -> None:
+    with suppress(OSError):  # Reading the file reports the error.
+        status = file.stat()
+        if not stat.S_ISREG(status.st_mode):
+            raise UsageError(f"{file}: not a regular file")
+        if status.st_size > MAX_BYTES:
+            raise UsageError(f"{file}: exceeds the limit of {MAX_BYTES // 1000} kB for a runbook")
 
 
 def library(environment: Environment) -> dict[str, dict[str, RunbookFile]]:
@@ -51,7 +93,7 @@ def named(environment: Environment, name: str) -> dict[str, RunbookFile]:
     """Return the files of one runbook by their language: *name* is its name, or the path of one of them."""
     if name.endswith(".md"):
         path = typed_path(name).absolute()
-        one = _file(path, own=True)
+        one = replace(_file(path, own=True), typed=True)
         return _by_name(_files(path.parent, own=True)).get(one.name, {}) | {one.language: one}
     every = library(environment)
     if name not in every:
@@ -67,7 +109,8 @@ def in_language(versions: dict[str, RunbookFile], language: str) -> RunbookFile:
 
 def _file(place: Traversable, *, own: bool) -> RunbookFile:
     end = next((one for one in _TRANSLATED if place.name.endswith(one)), ".md")
-    return RunbookFile(place.name.removesuffix(end), _TRANSLATED.get(end, ENGLISH), place, own)
+    name = place.name.removesuffix(end)
+    return RunbookFile(name, _TRANSLATED.get(end, ENGLISH), place, own or name not in SHIPPED)
 
 
 def _files(folder: Traversable, *, own: bool) -> Iterator[RunbookFile]:

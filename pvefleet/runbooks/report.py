@@ -71,6 +71,7 @@ class RunbookReport:
         next_command: what runs it.
         brief: are the titles of its steps enough?
         exit_code: 0; of a plan 3 where it would be refused.
+        file: the path of a user's runbook; empty for a shipped runbook.
     """
 
     cluster: str
@@ -82,6 +83,7 @@ class RunbookReport:
     next_command: str
     brief: bool = False
     exit_code: ExitCode = ExitCode.OK
+    file: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,13 +29,19 @@ from pvefleet.runbooks.surroundings_command import AtWork, first_unmet
 from pvefleet.views.present import present_plan
 
 shown = run_report
+_GATE_NOT_TESTED = "The conditions of step 1 were not tested: nothing from this file runs until you confirm the run."
 
 
 def run(
     fleet: Fleet, commands: OwnCommands, name: str, *, settings: Sequence[str], language: str, options: ChangeOptions
 ) -> RunReport | RunbookReport:
     """Fill a runbook in, show it, ask, and follow it as far as it goes; with ``--plan`` return it as it is shown."""
-    return begin(fleet, commands, looked_at(fleet, name, settings, language), options)
+    look = looked_at(fleet, name, settings, language)
+    report = begin(fleet, commands, look, options)
+    if isinstance(report, RunbookReport):
+        # If *name* is a path, the bare name may select another runbook.
+        return replace(report, next_command=report.next_command.replace(f" {look.runbook.name}", f" {name}", 1))
+    return report
 
 
 def begin(fleet: Fleet, commands: OwnCommands, look: Look, options: ChangeOptions) -> RunReport | RunbookReport:
@@ -46,19 +52,24 @@ def begin(fleet: Fleet, commands: OwnCommands, look: Look, options: ChangeOption
     filled, names = report.runbook, [node.name for node in fleet.nodes]
     for mistake in command_mistakes(filled, commands.read, names):
         raise UsageError(f"{look.runbook.file}: {mistake}", hint="nothing was run")
-    site, first = site_of(fleet), filled.steps[:1]
+    site, first, own = site_of(fleet), filled.steps[:1], look.runbook.own
     gate = [one for step in first if not (step.when or step.follows) for one in step.before]
-    if not report.refusal and (unmet := first_unmet(site, gate)):
+    if own:
+        # A test runs as root. The tests in a user's file run only after the operator has seen and accepted them.
+        report = replace(report, file=look.runbook.file, notes=(*report.notes, *([_GATE_NOT_TESTED] if gate else [])))
+    elif not report.refusal and (unmet := first_unmet(site, gate)):
         report = replace(report, refusal=unmet.why)
     report = replace(report, exit_code=ExitCode.REFUSED if report.refusal else ExitCode.OK)
     if options.plan:
         return report
     if report.refusal:
-        raise Refused(f"refused, nothing was changed: {report.refusal}", hint="fab runbook.list shows which one fits")
-    if not options.as_json:
-        present_plan(replace(report, brief=True, next_command=""), view_of)
+        raise _refused(report.refusal)
+    if own or not options.as_json:
+        present_plan(replace(report, brief=not own, next_command=""), view_of)
     what = summary(filled)
     consent(f"{what[:1].upper()}{what[1:]} ({fleet.cluster})?", yes=options.yes, environment=fleet.environment)
+    if own and (unmet := first_unmet(site, gate)):
+        raise _refused(unmet.why)
     header = Header(
         format=FORMAT,
         id=new_run(fleet),
@@ -73,6 +84,10 @@ def begin(fleet: Fleet, commands: OwnCommands, look: Look, options: ChangeOption
     )
     silent = {node.name for node in look.facts.nodes if not node.read}
     return _follow(fleet, commands, Logbook(site, header, 1, [], silent), options, ())
+
+
+def _refused(reason: str) -> Refused:
+    return Refused(f"refused, nothing was changed: {reason}", hint="fab runbook.list shows which one fits")
 
 
 def resume(

@@ -90,6 +90,7 @@ class Runbook:
         clusters: an expression that says which clusters it is for; what the file calls ``for``.
         then: the command that usually follows it.
         lab: what breaks a lab for it.
+        own: True for a user's file, False for a shipped runbook.
     """
 
     name: str
@@ -108,6 +109,7 @@ class Runbook:
     clusters: Piece = Piece()
     then: Piece = Piece()
     lab: Piece = Piece()
+    own: bool = False
 
     def hurried(self, seconds: float) -> Runbook:
         """Return it with no step that waits longer."""

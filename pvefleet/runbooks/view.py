@@ -62,8 +62,11 @@ def _print_prose(prose: Sequence[str], lead: str, console: Console) -> None:
             print_led(lead, "", marked(text), console)
 
 
-def print_step(step: FilledStep, lead: str, console: Console, say: Say, *, whole: bool) -> None:
-    """Print a step; unless *whole*, without the commands that are shown when they are given, or stand for ours."""
+def print_step(step: FilledStep, lead: str, console: Console, say: Say, *, whole: bool, tests: bool = False) -> None:
+    """Print a step; unless *whole*, without the commands that are shown when they are given, or stand for ours.
+
+    With *tests*, also print the command that tests each condition.
+    """
 
     def line(label: str, text: Text, style: str = "unseen") -> None:
         print_led(f"{_IN}{say(label)} ", style, text, console)
@@ -71,6 +74,8 @@ def print_step(step: FilledStep, lead: str, console: Console, say: Say, *, whole
     def conditions(label: str, some: Sequence[Condition]) -> None:
         if some:
             line(label, Text("; ").join(marked(one.words) for one in some))
+        for condition in some if tests else ():
+            console.print(Text(f"{_IN}  {condition.test}", "hint"), soft_wrap=True)
 
     print_led(lead, "title", marked(step.title, "title"), console)
     if whole and step.follows:
@@ -95,6 +100,8 @@ def print_runbook(report: RunbookReport, console: Console) -> None:
     runbook = report.runbook
     say = translator(runbook.language)
     console.print(Text.assemble(marked(runbook.title, "title"), f" ({report.cluster})"))
+    if report.file:
+        console.print(Text(f"not a shipped runbook: {report.file}", "warn"), soft_wrap=True)
     _print_prose(runbook.intro, "", console)
     for label, text in ((_("When:"), runbook.when), (_("At stake:"), runbook.touches), (_("Takes:"), runbook.takes)):
         print_led(f"{say(label)} ", "title", Text(text), console)
@@ -109,7 +116,7 @@ def print_runbook(report: RunbookReport, console: Console) -> None:
             )
         else:
             console.print()
-            print_step(step, f"{step.id}. ", console, say, whole=True)
+            print_step(step, f"{step.id}. ", console, say, whole=True, tests=bool(report.file))
     console.print()
     for finding in report.findings:
         print_led("fits: ", "warn", Text(finding.message), console)

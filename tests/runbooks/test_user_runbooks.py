@@ -1,0 +1,136 @@
+"""Nothing from a user's runbook runs before the operator has seen the path and the commands, and has agreed."""
+
+from __future__ import annotations
+
+import io
+import os
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from invoke import Collection
+
+from pvefleet.app.change import ChangeOptions
+from pvefleet.app.own_commands import OwnCommands
+from pvefleet.core.errors import ExitCode, PvefleetError, Refused, UsageError
+from pvefleet.core.node import CommandResult
+from pvefleet.fleet.environment import Environment
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.runbooks import library_command, run_command
+from pvefleet.runbooks.command import list_runbooks
+from tests.support.fleets import Wired, fleet_of
+from tests.support.presented import present
+from tests.support.runbooks import FRONT, with_a_dead_node
+
+RUNBOOK = FRONT.format("") + (
+    "## Look\n- before: all is well: `pve01# touch /root/MARK`\n- after: it is done: `pve03# test -e /root/DONE`\n"
+    "```console\npve01# touch /root/DONE\n```\n"
+)
+
+
+@dataclass
+class WatchedNode(Wired):
+    """Records the tests of the runbook, and lets them fail."""
+
+    tests: list[str] = field(default_factory=list)
+
+    def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
+        if "/root/MARK" not in argv[-1]:
+            return super().run(argv, timeout=timeout, stdin=stdin)
+        self.tests.append(argv[-1])
+        return CommandResult(1, b"", b"")
+
+
+@dataclass
+class Site:
+    file: Path
+    fleet: Fleet
+    tests: list[str]
+
+    def run(self, name: str = "lost-node", **options: bool) -> Any:
+        commands, change = OwnCommands(Collection()), ChangeOptions(**options)  # type: ignore[arg-type]
+        return run_command.run(self.fleet, commands, name, settings=(), language="en", options=change)
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Site:
+    file = tmp_path / "runbooks/lost-node.md"
+    file.parent.mkdir()
+    file.write_text(RUNBOOK)
+    world, tests = with_a_dead_node(), list[str]()
+    variables = {"PVEFLEET_HOSTS": str(tmp_path / "hosts.toml"), "PVEFLEET_STATE": str(tmp_path / "state")}
+    nodes = tuple(WatchedNode(world, name, tests=tests) for name in world.listed)
+    return Site(file, replace(fleet_of(world), environment=Environment(variables, False), nodes=nodes), tests)
+
+
+def assert_shows_everything(text: str, site: Site) -> None:
+    for expected in (str(site.file), "pve01# touch /root/MARK", "pve01# touch /root/DONE", "pve03# test -e /root/DONE"):
+        assert expected in text
+
+
+def test_plan_shows_the_path_and_every_command_and_runs_nothing(site: Site) -> None:
+    report = site.run(plan=True)
+
+    assert (site.tests, report.exit_code) == ([], ExitCode.OK)
+    present(report, as_json=False, out=(out := io.StringIO()), width=120)
+    assert_shows_everything(out.getvalue(), site)
+    assert "were not tested" in out.getvalue()
+
+
+def test_plan_of_a_path_advises_the_same_path(site: Site) -> None:
+    assert site.run(str(site.file), plan=True).next_command == f"fab runbook.run {site.file}"
+
+
+@pytest.mark.parametrize("as_json", [False, True])
+def test_no_test_runs_without_consent(site: Site, as_json: bool, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(PvefleetError):
+        site.run(as_json=as_json)
+
+    assert site.tests == []
+    assert_shows_everything(capsys.readouterr().err, site)
+
+
+def test_the_first_condition_still_refuses_the_run_after_consent(site: Site) -> None:
+    with pytest.raises(Refused, match="all is well"):
+        site.run(yes=True)
+
+    assert len(site.tests) == 1
+
+
+def give_to_another_user(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    if os.geteuid() == 0:
+        os.chown(path, 65534, -1)
+    else:
+        monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
+
+
+@pytest.mark.parametrize("planted", ["file", "directory"])
+def test_a_runbook_planted_by_another_user_is_refused(
+    site: Site, planted: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = site.file if planted == "file" else site.file.parent
+    give_to_another_user(path, monkeypatch)
+    assert site.run(plan=True).exit_code is ExitCode.OK
+
+    path.parent.chmod(0o1777)
+
+    with pytest.raises(UsageError, match="belongs to another user"):
+        site.run(plan=True)
+    assert [str(site.file) in line for line in list_runbooks(site.fleet, "en").unreadable] == [True]
+    assert site.run(str(site.file), plan=True).exit_code is ExitCode.OK
+
+
+def test_a_file_added_to_the_runbooks_of_a_checkout_is_not_shipped(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(library_command, "project_root", lambda: site.file.parents[1])
+    site.file.rename(site.file.with_name("mine.md"))
+
+    site.run("mine", plan=True)
+
+    assert site.tests == []
+
+
+def test_the_list_of_shipped_runbooks_is_complete() -> None:
+    files = (Path(__file__).parents[2] / "runbooks").glob("*.fr.md")
+
+    assert {file.name.removesuffix(".fr.md") for file in files} == library_command.SHIPPED
