@@ -14,7 +14,7 @@ from typing import Any
 
 from . import quick
 from .layout import DOMAIN
-from .pveversion import PVECFG, dpkg_entry, pvecfg
+from .pveversion import PVECFG, dpkg_entry, kvm, pvecfg
 from .unit_texts import ENABLED, UNITS
 
 LIB = "usr/lib/pvelab"
@@ -102,6 +102,7 @@ def install(root: Path, *, node: dict[str, Any], root_password: str) -> None:
         _write(root / "usr/lib/systemd/system" / name, text)
     _enable(root, ENABLED)
     _write(root / PVECFG, pvecfg(node["pve"]))
+    _write(root / "usr/bin/kvm", kvm(node["pve"]), 0o755)
     _list_package(root, node["pve"], "libpve-storage-perl")
     _install_ssh(root, node)
     (root / "etc/pve").mkdir(parents=True, exist_ok=True)

@@ -58,6 +58,14 @@ PACKAGES = {
     "qemu-server": "9.2.6",
     "smartmontools": "7.4-3",
 }
+QEMU = {"9.2": "10.1.2", "9.0": "10.0.2", "8.4": "9.2.0"}
+
+
+def kvm(release: str) -> str:
+    """Return a script that answers `kvm --version` for a release. The lab's VMs do not run QEMU."""
+    manager = _release(release)[0]
+    version = QEMU[manager.rpartition(".")[0]]
+    return f"#!/bin/sh\necho 'QEMU emulator version {version} (pve-qemu-kvm_{version}-1)'\n"
 
 
 def text(release: str, kernel: str, *, verbose: bool) -> str:

@@ -6,6 +6,7 @@ is set aside. Others go where most room is left then.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -18,23 +19,20 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.status import GuestState
 from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.checks import sid, storages_of
 from pvefleet.failover.decision import NotMoved
+from pvefleet.failover.destination import Destination, Migration, MigrationMode, destination
 from pvefleet.failover.migrate import row_of
-from pvefleet.failover.migration_plan import (
-    Destination,
-    Migration,
-    MigrationMode,
-    destination,
-    heaviest_first,
-    settle,
-)
-from pvefleet.failover.takeover import takers
+from pvefleet.failover.migration_plan import heaviest_first, open_doubts, settle
+from pvefleet.failover.takeover import speaking, takers
+from pvefleet.findings.failover import MIGRATION_NOT_PLANNED
+from pvefleet.guests.fit import Doubt, Fit, doubt_findings
 from pvefleet.guests.guest_inventory import Guest, guest_inventory
 from pvefleet.guests.guest_needs import needs
 from pvefleet.guests.replication_cover import first_volume, is_shared, words_of
-from pvefleet.ha.estimate import BASIC, STATIC, estimate
+from pvefleet.ha.estimate import BASIC, STATIC, estimate, size_of
 from pvefleet.ha.forecast import Fate, Outcome
 from pvefleet.ha.guest_steps import STARTED, STOPPED, HaSettings, settings_of
 
@@ -86,6 +84,8 @@ class GuestVerdicts:
         stuck: those that can neither leave nor be shut down.
         by_memory: those of *stuck* that could leave if HA went by memory.
         memory: bytes that HA moves.
+        undecided: the guests for which it is unknown whether they can leave. They are never shut down.
+        doubts: the unread sources on which the migration of a guest depends, by guest ID.
     """
 
     migrations: tuple[Migration, ...]
@@ -96,6 +96,16 @@ class GuestVerdicts:
     stuck: tuple[NotMoved, ...]
     by_memory: tuple[int, ...] = ()
     memory: int = 0
+    undecided: tuple[NotMoved, ...] = ()
+    doubts: Mapping[int, tuple[Doubt, ...]] = field(default_factory=dict)
+
+    def unknown_findings(self, node: str) -> Iterator[Finding]:
+        """Yield the unread sources that block the drain of *node*, with or without an accept."""
+        yield from doubt_findings(self.doubts)
+        if self.undecided:
+            numbers = ", ".join(str(guest.vmid) for guest in self.undecided)
+            message = f"it is unknown whether {numbers} can leave {node}: {self.undecided[0].why}"
+            yield MIGRATION_NOT_PLANNED.finding(node, message)
 
     def rows(self, node: str) -> Iterator[GuestMove]:
         """Yield a row for each guest, by number, as a plan shows it."""
@@ -103,7 +113,7 @@ class GuestVerdicts:
         found += [replace(row_of(one), how=f"{row_of(one).how}, by HA") for one in self.by_ha]
         found += [_kept(one.vmid, one.name, node, SHUT_DOWN, why) for one, why in self.stops]
         found += [_kept(vmid, name, node, OFF, "") for vmid, name in self.off]
-        found += [_kept(one.vmid, one.name, node, "", one.why) for one in self.stuck]
+        found += [_kept(one.vmid, one.name, node, "", one.why) for one in (*self.stuck, *self.undecided)]
         return iter(sorted(found, key=lambda row: row.guest))
 
 
@@ -111,24 +121,30 @@ def _kept(vmid: int, name: str, node: str, how: str, why: str) -> GuestMove:
     return GuestMove(vmid, name, node, "", None, None, False, why, (), how=how)
 
 
-def guest_verdicts(facts: ClusterFacts, node: str, wish: Wish) -> GuestVerdicts:
+def guest_verdicts(
+    facts: ClusterFacts, node: str, wish: Wish, relocated: Mapping[int, str] | None = None
+) -> GuestVerdicts:
     """Return what becomes of each guest of *node*.
 
-    The facts are to hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS and ROOM.
+    Args:
+        facts: with GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS and ROOM.
+        relocated: the nodes on which running HA guests will be by then, by guest ID.
     """
-    known = _known(facts)
-    if (node, wish) not in known:
+    relocated = relocated or {}
+    known, key = _known(facts), (node, wish, frozenset(relocated.items()))
+    if key not in known:
         ha = ha_view(facts, membership(facts))
-        found = _judge(facts, node, wish, ha)
+        found = _judge(facts, node, wish, ha, relocated)
         if found.stuck and ha.files and ha.files.options.scheduling == BASIC:
-            left = {one.vmid for one in _judge(facts, node, wish, _by_memory(ha)).stuck}
+            by_memory = _judge(facts, node, wish, _by_memory(ha), relocated)
+            left = {guest.vmid for guest in (*by_memory.stuck, *by_memory.undecided)}
             found = replace(found, by_memory=tuple(one.vmid for one in found.stuck if one.vmid not in left))
-        known[node, wish] = found
-    return known[node, wish]
+        known[key] = found
+    return known[key]
 
 
 @cached_per_facts
-def _known(_facts: ClusterFacts) -> dict[tuple[str, Wish], GuestVerdicts]:
+def _known(_facts: ClusterFacts) -> dict[object, GuestVerdicts]:
     """Return the verdicts that were made of these facts: findings, plan and premise ask for the same ones."""
     return {}
 
@@ -140,19 +156,33 @@ def _by_memory(ha: HaView) -> HaView:
 
 
 def _judge(
-    facts: ClusterFacts, node: str, wish: Wish, ha: HaView, stopped: Mapping[int, str] | None = None
+    facts: ClusterFacts,
+    node: str,
+    wish: Wish,
+    ha: HaView,
+    relocated: Mapping[int, str],
+    stopped: Mapping[int, str] | None = None,
 ) -> GuestVerdicts:
     """Return the verdicts; *stopped* are HA's guests that are shut down before it moves the others, each with why."""
     inventory, storages = guest_inventory(facts), storages_of(facts)
-    if not inventory.known or storages is None or ha.resources is None:
+    if not inventory.known or storages is None or ha.resources is None or ha.available is None:
         raise Refused(f"the guests of {node}, their storages or their HA settings were not read")
     there = {name: destination(facts, name, MigrationMode.MIGRATE) for name in takers(facts) if name != node}
-    sorter = _Sorter(node, wish, storages, there, stopped or {})
-    own = heaviest_first(guest for guest in inventory.guests if guest.node == node)
+    sorter = _Sorter(node, wish, storages, there, stopped or {}, _unread_choices(facts, node, ha, there))
+    own = heaviest_first(guest for guest in inventory.guests if relocated.get(guest.vmid, guest.node) == node)
+    moved = [guest for guest in inventory.guests if guest.vmid in relocated]
+    for guest in moved:
+        sorter.shift_memory(guest, relocated[guest.vmid])
+    services = {
+        sid(guest): replace(ha.services[sid(guest)], node=relocated[guest.vmid])
+        for guest in moved
+        if sid(guest) in ha.services
+    }
     managed = {guest.vmid: ha.resources[sid(guest)] for guest in own if sid(guest) in ha.resources}
     managed = {vmid: resource for vmid, resource in managed.items() if resource.state != "ignored"}
     running = [guest for guest in own if guest.state is not GuestState.STOPPED]
-    outcomes = _forecast(facts, node, ha, [sid(guest) for guest in own if guest.vmid in sorter.stopped])
+    then = replace(ha, services={**ha.services, **services})
+    outcomes = _forecast(facts, node, then, {sid(guest) for guest in own if guest.vmid in sorter.stopped})
     # HA asks nobody: what it takes is set aside before others are placed.
     for guest in running:
         if guest.vmid in managed:
@@ -162,7 +192,7 @@ def _judge(
             sorter.sort_managed(guest, managed[guest.vmid], None if given_up else outcomes.get(sid(guest), unknown))
     stops = {one.vmid: why for one, why in sorter.stops}
     if stops.keys() != sorter.stopped.keys():
-        return _judge(facts, node, wish, ha, stops)
+        return _judge(facts, node, wish, ha, relocated, stops)
     for guest in own if wish.all else running:
         if guest.vmid not in managed or guest.state is GuestState.STOPPED:
             sorter.sort(guest)
@@ -178,7 +208,34 @@ def _judge(
         off=off,
         stuck=(*sorter.stuck, *ghosts),
         memory=sorter.memory,
+        undecided=tuple(sorter.undecided),
+        doubts=sorter.doubts,
     )
+
+
+def _unread_choices(facts: ClusterFacts, node: str, ha: HaView, there: Mapping[str, Destination]) -> _UnreadChoices:
+    members = membership(facts)
+    names = {members.name_of(nodeid) for nodeid in members.main.members} if members.main else set()
+    silent = sorted(names - {member.name for member in speaking(facts)} - {node})
+    by_size = ha.files is not None and ha.files.options.scheduling != BASIC
+    unsized = [name for name, target in there.items() if by_size and not (target.place and target.place.machinery)]
+    return _UnreadChoices(
+        tuple(Doubt(name, "the cluster membership") for name in silent),
+        tuple(Doubt(name, "the memory and CPUs by which HA chooses a node") for name in unsized),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class _UnreadChoices:
+    """The reasons why a guest for which no target was found might be able to leave after all.
+
+    Attributes:
+        members: cluster members that were not read, and so were not considered as targets.
+        scheduling: sources without which the node that HA chooses cannot be predicted.
+    """
+
+    members: tuple[Doubt, ...]
+    scheduling: tuple[Doubt, ...]
 
 
 def _forecast(facts: ClusterFacts, node: str, ha: HaView, stopped: Collection[str]) -> Mapping[str, Outcome]:
@@ -189,9 +246,12 @@ def _forecast(facts: ClusterFacts, node: str, ha: HaView, stopped: Collection[st
     by_load = ha.files is not None and ha.files.options.scheduling not in (BASIC, STATIC)
     view = replace(_by_memory(ha) if by_load else ha, resources=resources)
     found = dict(estimate(facts, view, drained=frozenset({node})).outcomes)
+    rules_of: dict[str, list[str]] = defaultdict(list)
+    for rule in ha.rules or ():
+        for name in () if rule.disabled else rule.resources:
+            rules_of[name].append(rule.id)
     for name, one in found.items():
-        rules = ", ".join(rule.id for rule in ha.rules or () if name in rule.resources and not rule.disabled)
-        if one.fate is Fate.STUCK and rules:
+        if one.fate is Fate.STUCK and (rules := ", ".join(rules_of[name])):
             found[name] = replace(one, why=f"{one.why} (rule {rules})")
         elif one.fate is Fate.MOVES and by_load:
             found[name] = replace(one, why=_BY_LOAD)
@@ -207,12 +267,21 @@ class _Sorter:
     storages: Mapping[str, Storage]
     there: Mapping[str, Destination]
     stopped: Mapping[int, str]
+    unread: _UnreadChoices
     migrations: list[Migration] = field(default_factory=list)
     by_ha: list[Migration] = field(default_factory=list)
     stops: list[tuple[StoppedGuest, str]] = field(default_factory=list)
     media: list[Medium] = field(default_factory=list)
     stuck: list[NotMoved] = field(default_factory=list)
     memory: int = 0
+    undecided: list[NotMoved] = field(default_factory=list)
+    doubts: dict[int, tuple[Doubt, ...]] = field(default_factory=dict)
+
+    def shift_memory(self, guest: Guest, node: str) -> None:
+        """Count the memory of a running guest against *node* instead of the node that it is on now."""
+        for name, change in ((guest.node, 1), (node, -1)):
+            if name in self.there and (place := self.there[name].place):
+                place.memory += change * size_of(guest).memory
 
     def sort_managed(self, guest: Guest, resource: HaResource, outcome: Outcome | None) -> None:
         """Say what becomes of a guest of HA's, and set aside what it will need. None: HA has given it up."""
@@ -224,43 +293,59 @@ class _Sorter:
                 self.stuck.append(NotMoved(guest.vmid, guest.type, guest.name or "", why))
             return
         whole, media = self._without_media(guest)
-        why = self.stopped.get(guest.vmid) or self._kept_from(whole, outcome)
-        if why:
-            self._stay(guest, why, settings)
+        if guest.vmid in self.stopped:
+            self._stay(guest, self.stopped[guest.vmid], (), settings)
             return
-        target = self.there[outcome.target]
-        target.take(whole)
-        migration = target.migration(whole)
-        self.by_ha.append(replace(migration, tight=outcome.why or migration.tight))
-        self.media += media
-        self.memory += needs(guest.vmid, guest.type, guest.conf, self.storages).memory if guest.conf else 0
+        # A guest that is already on its way holds the lock of that migration.
+        on_its_way = outcome.source != self.node and outcome.target in self.there
+        if not on_its_way and outcome.fate is not Fate.MOVES:
+            self._stay(guest, outcome.why or "HA leaves it where it is", (), settings)
+            return
+        fits = {outcome.target: Fit()} if on_its_way else self._fits(whole)
+        fit = fits.get(outcome.target, Fit(doubts=(Doubt(outcome.target, "the cluster membership", essential=True),)))
+        if fit.may_try:
+            self._send_by_ha(whole, outcome, fits)
+            self.media += media
+        elif not fit.obstacles:
+            self._stay(guest, fit.why, fit.doubts, settings)
+        elif all(other.obstacles for other in fits.values()):
+            self._stay(guest, next(iter(fits.values())).why, (), settings)
+        else:
+            self._stay(guest, f"HA would take it to {outcome.target}: {fit.why}", self.unread.scheduling, settings)
 
-    def _kept_from(self, guest: Guest, outcome: Outcome) -> str:
-        """Return why a guest does not get to the node that HA chooses for it, which looks at little of that."""
-        if outcome.source != self.node and outcome.target in self.there:
-            # It is on its way already, and has the lock of that migration.
-            return ""
-        if outcome.fate is not Fate.MOVES:
-            return outcome.why or "HA leaves it where it is"
-        hindrances = {name: one.hindrance(guest, by_ha=True) for name, one in sorted(self.there.items())}
-        if hindrances and all(hindrances.values()):
-            return next(iter(hindrances.values()))
-        why = hindrances.get(outcome.target, "it was not read")
-        return f"HA would take it to {outcome.target}: {why}" if why else ""
+    def _fits(self, guest: Guest) -> dict[str, Fit]:
+        """Check an HA guest against every node. A relocated guest fits the node that it is on now."""
+        return {
+            name: Fit() if name == guest.node else target.fit(guest, by_ha=True)
+            for name, target in sorted(self.there.items())
+        }
+
+    def _send_by_ha(self, guest: Guest, outcome: Outcome, fits: Mapping[str, Fit]) -> None:
+        target = self.there[outcome.target]
+        target.take(guest)
+        migration = target.migration(guest)
+        self.by_ha.append(replace(migration, source=self.node, tight=outcome.why or migration.tight))
+        self.memory += needs(guest.vmid, guest.type, guest.conf, self.storages).memory if guest.conf else 0
+        if doubts := open_doubts(fits.values()):
+            self.doubts[guest.vmid] = doubts
 
     def sort(self, guest: Guest) -> None:
         """Say where a guest goes that HA does not move."""
         whole, media = self._without_media(guest)
         settled = settle(whole, self.there.values())
-        if isinstance(settled, Migration):
-            self.migrations.append(settled)
-            self.media += media
-        else:
-            self._stay(guest, str(settled))
+        if not isinstance(settled.result, Migration):
+            self._stay(guest, str(settled.result), settled.doubts or self.unread.members)
+            return
+        self.migrations.append(settled.result)
+        self.media += media
+        if settled.doubts:
+            self.doubts[guest.vmid] = settled.doubts
 
-    def _stay(self, guest: Guest, why: str, settings: HaSettings | None = None) -> None:
-        """Note that a guest cannot leave; it is shut down where that is allowed, and nobody works on it."""
-        if self.wish.stop_rest and guest.state is GuestState.RUNNING and not guest.lock:
+    def _stay(self, guest: Guest, why: str, doubts: Sequence[Doubt], settings: HaSettings | None = None) -> None:
+        """Note that a guest stays. It is shut down only if that is allowed and it is known to be unable to leave."""
+        if doubts:
+            self.undecided.append(NotMoved(guest.vmid, guest.type, guest.name or "", Fit.of(doubts).why))
+        elif self.wish.stop_rest and guest.state is GuestState.RUNNING and not guest.lock:
             self.stops.append((StoppedGuest(guest.vmid, guest.type, guest.name or "", settings), why))
         else:
             self.stuck.append(NotMoved(guest.vmid, guest.type, guest.name or "", why))

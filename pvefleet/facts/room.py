@@ -2,11 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from parsers import pvesm_status
 from parsers.errors import ParseError
 from parsers.pvesm_status import StorageStatus
+from pvefleet.facts.guest_prerequisites import (
+    FILES,
+    HOST_PATHS,
+    QEMU,
+    LocalFiles,
+    Qemu,
+    read_files,
+    read_host_paths,
+    read_qemu,
+)
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.sources import Answers, Source, read_once
 
@@ -54,6 +65,9 @@ class RoomFacts:
     machinery: Seen[Machinery]
     storages: Seen[tuple[StorageStatus, ...]]
     mappings: Seen[tuple[DeviceMapping, ...]]
+    qemu: Seen[Qemu]
+    files: Seen[LocalFiles]
+    host_paths: Seen[Mapping[str, bool]]
 
 
 # The ZFS cache counts as used and is given up for guests, down to its own minimum. Bridges of Open vSwitch are of a
@@ -81,12 +95,15 @@ for kind in {" ".join(_KINDS)}; do
 done
 """
 
-# A storage on the network that does not answer can hold this up.
-STORAGE_SOURCES = (Source("room-storages", "pvesm status", 8, needs_pmxcfs=True),)
+# pvesm waits 10 s for each NFS server that does not answer. The timeout allows for two of them.
+STORAGE_SOURCES = (Source("room-storages", "pvesm status", 25, needs_pmxcfs=True),)
 SOURCES = (
     Source("room-machinery", _MACHINERY, 3, quick=True),
     Source("room-mappings", _MAPPINGS, 3, needs_pmxcfs=True, quick=True),
     *STORAGE_SOURCES,
+    QEMU,
+    FILES,
+    HOST_PATHS,
 )
 
 
@@ -96,6 +113,9 @@ def room(answers: Answers) -> RoomFacts:
         machinery=answers.read("room-machinery", "/proc/meminfo, /proc/cpuinfo, ip link", _machinery),
         storages=answers.read("room-storages", "pvesm status", pvesm_status.read),
         mappings=answers.read("room-mappings", "/etc/pve/mapping", _mappings),
+        qemu=answers.read(QEMU.name, "kvm --version", read_qemu),
+        files=answers.read(FILES.name, "the ISO images and snippets of local storages", read_files),
+        host_paths=answers.read(HOST_PATHS.name, "the sources of lxc.mount.entry", read_host_paths),
     )
 
 

@@ -14,17 +14,17 @@ from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import conf_of_record, membership
 from pvefleet.cluster.timers import configured, timers
 from pvefleet.evidence.last_moment import LastMoment, last_moment
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decision import Decision, NotMoved, Risk
-from pvefleet.failover.placement import TargetNode, Terms, place_all
+from pvefleet.failover.placement import Terms, place_all
 from pvefleet.failover.takeover import speaking
 from pvefleet.findings.failover import HA_DOES_NOTHING
 from pvefleet.guests.guest_inventory import Guest, GuestInventory, guest_inventory
 from pvefleet.guests.guest_list import universe
 from pvefleet.guests.guest_needs import Needs, needs
-from pvefleet.guests.replica_tail import pool_of
 from pvefleet.guests.replication_jobs import copies_to, jobs_of_record, view_of_record
 from pvefleet.guests.selector import EVERYBODY, parse, select
+from pvefleet.guests.target_node import TargetNode, target_node
 
 _LEFT = {
     "error": "which has given it up (error)",
@@ -113,7 +113,7 @@ def decide(
         place.memory -= coming / len(there)
     placed = place_all(movable, there, terms)
     going = tuple(replace(one, ha=released[one.vmid]) if one.vmid in released else one for one in placed.going)
-    return Decision(going, tuple(sorted((*staying, *placed.staying), key=lambda one: one.vmid)))
+    return Decision(going, tuple(sorted((*staying, *placed.staying), key=lambda one: one.vmid)), placed.doubts)
 
 
 def _end(facts: ClusterFacts, ha: HaView, wish: Wish) -> LastMoment:
@@ -126,34 +126,19 @@ def _end(facts: ClusterFacts, ha: HaView, wish: Wish) -> LastMoment:
 
 def places(facts: ClusterFacts, wish: Wish) -> tuple[TargetNode, ...]:
     """Return the members with quorum, in the order of hosts.toml: those that may take guests, and the others."""
-    found = tuple(place_of(facts, node) for node in speaking(facts) if node.name != wish.lost)
+    found = tuple(target_node(facts, node.name) for node in speaking(facts) if node.name != wish.lost)
     view = view_of_record(facts)
-    off = [(copies_to(view, job), job.guest) for job in view.jobs if job.disabled] if view else []
+    jobs = [(copies_to(view, job), job) for job in view.jobs] if view else []
     for place in found:
         place.asked = wish.to in ("", place.name)
-        place.left = frozenset(guest for target, guest in off if target == place.name)
+        place.left = frozenset(job.guest for target, job in jobs if target == place.name and job.disabled)
+        place.replicas = frozenset(job.guest for target, job in jobs if target == place.name)
     return found
 
 
 def clock_of(facts: ClusterFacts) -> float:
     """Return the time by a node that speaks for the cluster; 0 where none was read."""
     return next((node.replication.clock for node in speaking(facts) if node.replication), 0.0)
-
-
-def place_of(facts: ClusterFacts, node: NodeFacts) -> TargetNode:
-    """Return a node as a place for guests, with all the room it has now."""
-    room = node.room
-    storages = room.storages.value if room else None
-    mappings = room.mappings.value if room else None
-    return TargetNode(
-        name=node.name,
-        pool=pool_of(facts, node.name),
-        machinery=room.machinery.value if room else None,
-        storages=None if storages is None else frozenset(one.name for one in storages if one.status == "active"),
-        mapped=None
-        if mappings is None
-        else {(one.kind, one.name): one.live for one in mappings if node.pve_name in one.nodes},
-    )
 
 
 def storages_of(facts: ClusterFacts) -> Mapping[str, Storage] | None:

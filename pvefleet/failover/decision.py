@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+from pvefleet.guests.fit import Doubt
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +81,12 @@ class NotMoved:
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """What becomes of the guests of a node: who goes, in the order of their starts, and who stays, by number."""
+    """What becomes of the guests of a node: who goes, in the order of their starts, and who stays, by number.
+
+    Attributes:
+        doubts: the unread sources on which the placement of a guest depends, by guest ID.
+    """
 
     going: tuple[Relocated, ...]
     staying: tuple[NotMoved, ...]
+    doubts: Mapping[int, Sequence[Doubt]] = field(default_factory=dict)

@@ -13,7 +13,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.words import count
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.checks import Wish, clock_of, decide
-from pvefleet.failover.decision import Decision, NotMoved, Rejected, Relocated
+from pvefleet.failover.decision import Decision, Rejected, Relocated
 from pvefleet.failover.takeover import owners, speaking, unheard
 from pvefleet.findings.catalogue import kind_of
 from pvefleet.findings.failover import (
@@ -23,6 +23,7 @@ from pvefleet.findings.failover import (
     COPY_WRITTEN_TO,
     DEVICE_OF_LOST_NODE,
     DISKS_OF_DIFFERENT_MOMENTS,
+    FILE_MISSING_ON_TARGET,
     HA_DOES_NOTHING,
     LOSS_TOO_GREAT,
     LOST_NODE_LIVES,
@@ -34,6 +35,7 @@ from pvefleet.findings.failover import (
     NODE_MAY_HAVE_RUN_ON,
     NODES_DISAGREE,
 )
+from pvefleet.guests.fit import doubt_findings
 
 _SAME = 60
 """Copies that are no further apart than this, in seconds, count as of one moment."""
@@ -48,6 +50,7 @@ OF_ONE_GUEST = frozenset(
         COPY_WRITTEN_TO,
         NO_ROOM_FOR_GUEST,
         DEVICE_OF_LOST_NODE,
+        FILE_MISSING_ON_TARGET,
         HA_DOES_NOTHING,
         COPY_AFTER_LOSS,
         NO_ROOM_FOR_NEWEST_COPY,
@@ -95,7 +98,9 @@ def failover_findings(facts: ClusterFacts, wish: Wish) -> Iterator[Finding]:
         message = f"{silent} is a member and does not answer: what it runs and has is not known"
         yield MEMBER_UNREAD.finding(silent, message, lost=name)
     decision = decide(facts, wish)
-    for one in (*decision.staying, *_behind_ha(facts, wish, decision)):
+    behind_ha = _behind_ha(facts, wish, decision)
+    yield from doubt_findings({**decision.doubts, **behind_ha.doubts})
+    for one in (*decision.staying, *behind_ha.staying):
         for risk in one.risks:
             yield kind_of(risk.code).finding(str(one.vmid), f"guest {one.vmid} stays: {risk.why}", lost=name)
     yield from _ran_on(facts, wish, decision)
@@ -107,12 +112,13 @@ def _sides(members: Membership) -> str:
     return " and ".join("+".join(one.viewers) for one in members.partitions)
 
 
-def _behind_ha(facts: ClusterFacts, wish: Wish, decision: Decision) -> Iterator[NotMoved]:
-    """Yield guests that HA has given up and that something else would keep as well, once they are taken from it."""
+def _behind_ha(facts: ClusterFacts, wish: Wish, decision: Decision) -> Decision:
+    """Return guests that HA has given up and that something else would keep as well, once they are taken from it."""
     held = {one.vmid for one in decision.staying if any(risk.code == HA_DOES_NOTHING for risk in one.risks)}
-    if held:
-        taken = decide(facts, wish, frozenset(f"{HA_DOES_NOTHING}:{vmid}" for vmid in held))
-        yield from (one for one in taken.staying if one.vmid in held)
+    if not held:
+        return Decision((), ())
+    taken = decide(facts, wish, frozenset(f"{HA_DOES_NOTHING}:{vmid}" for vmid in held))
+    return Decision((), tuple(guest for guest in taken.staying if guest.vmid in held), taken.doubts)
 
 
 def _ran_on(facts: ClusterFacts, wish: Wish, decision: Decision) -> Iterator[Finding]:

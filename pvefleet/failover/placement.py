@@ -5,140 +5,32 @@ Guests are placed in the order in which they are started, so that where room run
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import dataclass
+from functools import cache
 
 from pvefleet.evidence.last_moment import LastMoment
-from pvefleet.facts.room import Machinery
 from pvefleet.failover.decision import Decision, NotMoved, Rejected, Relocated, Risk
 from pvefleet.findings.failover import (
     COPY_AFTER_LOSS,
     COPY_WRITTEN_TO,
     DEVICE_OF_LOST_NODE,
     DISKS_OF_DIFFERENT_MOMENTS,
+    FILE_MISSING_ON_TARGET,
     LOSS_TOO_GREAT,
     NO_ROOM_FOR_GUEST,
     NO_ROOM_FOR_NEWEST_COPY,
 )
 from pvefleet.guests.copies import NONE, Copy, copy_of, stale
-from pvefleet.guests.guest_needs import FREED_BY_DEATH, Mapped, Needs
-from pvefleet.guests.replica_tail import Pool
+from pvefleet.guests.fit import Doubt, Fit, Need
+from pvefleet.guests.guest_needs import FREED_BY_DEATH, Needs
+from pvefleet.guests.node_fit import can_start
+from pvefleet.guests.target_node import TargetNode as TargetNode
 
-_LEAST_RESERVE = 2**30
-_RESERVE = 0.05
-"""So much of its memory, and of its pool, a node keeps for itself."""
-_GROWTH = 0.05
-"""So much of a disk's size its guest may write before anybody has looked after the pool."""
 _MUCH_OLDER = 900
 """So many seconds lie between two runs of a replication job that says nothing else: no copy is older by chance."""
-_GIB = 2**30
 _UNASKED = "another one was asked for"
-
-
-@dataclass(slots=True)
-class TargetNode:
-    """A node that could take guests. None stands for what was not read.
-
-    Attributes:
-        mapped: the mappings that have a device there, by kind and name, and whether it goes along with a machine that
-            runs.
-        memory: what is left for guests, in bytes.
-        space: what is left in each of its pools, in bytes.
-        left: the guests whose replication to it is off: what it has of them may be newer than any copy.
-        asked: may guests go there? Of another one it is only said what it has.
-        bare: why it takes no guest of which it has nothing.
-    """
-
-    name: str
-    pool: Pool | None
-    machinery: Machinery | None
-    storages: frozenset[str] | None
-    mapped: Mapping[tuple[str, str], bool] | None = None
-    memory: float = 0.0
-    space: dict[str, float] = field(default_factory=dict)
-    guests: int = 0
-    left: frozenset[int] = frozenset()
-    asked: bool = True
-    bare: Rejected = field(init=False)
-    _unfit: dict[tuple[object, ...], tuple[str, ...]] = field(init=False, default_factory=dict)
-
-    def __post_init__(self) -> None:
-        """Keep a reserve."""
-        self.bare = Rejected(self.name, NONE.lacks)
-        if self.machinery is not None:
-            self.memory = self.machinery.free - max(_LEAST_RESERVE, _RESERVE * self.machinery.memory)
-        for name, top in (self.pool.datasets if self.pool else {}).items():
-            if "/" not in name:
-                self.space[name] = top.available - _RESERVE * (top.used + top.available)
-
-    def unfit(self, guest: Needs) -> tuple[str, ...]:
-        """Return why the guest could not run here, whatever room there is; nothing where it could."""
-        # Thousands of guests need the same few things.
-        wanted = (guest.storages, guest.bridges, guest.cpus, guest.flags)
-        why = self._unfit.get(wanted)
-        if why is None:
-            why = self._unfit[wanted] = tuple(self._lacks(guest))
-        return why
-
-    def _lacks(self, guest: Needs) -> Iterator[str]:
-        if self.machinery is None:
-            yield "its memory and processors were not seen"
-            return
-        if self.storages is None and guest.storages:
-            yield "which storages work there was not seen"
-        elif self.storages is not None and (off := guest.storages - self.storages):
-            yield f"{_names(off)} does not work there"
-        if missing := guest.bridges - self.machinery.bridges:
-            yield f"it has no {_names(missing)}"
-        if guest.cpus > self.machinery.cpus:
-            yield f"it has {self.machinery.cpus} processors, of {guest.cpus}"
-        if lacking := guest.flags - self.machinery.flags:
-            yield f"its processors lack {_names(lacking)}"
-
-    def unmapped(self, mapped: Iterable[Mapped]) -> Iterator[str]:
-        """Yield the mapped devices of a guest that it would not find here, a clause each."""
-        for one in mapped:
-            if self.mapped is None:
-                yield f"{one.key} is mapped, and which devices {self.name} has was not seen"
-            elif (one.kind, one.name) not in self.mapped:
-                yield f"{one.key} is the mapped device {one.name}, which {self.name} does not have"
-
-    def missing_devices(self, guest: Needs) -> tuple[str, ...]:
-        """Return the devices without which the guest does not start here, a clause each."""
-        return (*guest.devices, *self.unmapped(guest.mapped))
-
-    def crowded(self, guest: Needs, *, start: bool, source: Pool | None = None) -> str:
-        """Return why there is no room for the guest; empty where there is.
-
-        Disks that are not here yet are sent whole from the pool *source*; None: none are.
-        """
-        if start and guest.memory > self.memory:
-            return f"{max(0.0, self.memory) / _GIB:.1f} GiB of memory left, of {guest.memory / _GIB:.1f}"
-        for pool, bytes_ in self._taken(guest, source).items():
-            left = self.space.get(pool, 0.0)
-            if bytes_ > left:
-                return f"{pool} has {max(0.0, left) / _GIB:.1f} GiB left, of {bytes_ / _GIB:.1f}"
-        return ""
-
-    def take(self, guest: Needs, *, start: bool, source: Pool | None = None) -> None:
-        """Count the guest in; takes what :meth:`crowded` does."""
-        self.guests += 1
-        if start:
-            self.memory -= guest.memory
-        for pool, bytes_ in self._taken(guest, source).items():
-            self.space[pool] = self.space.get(pool, 0.0) - bytes_
-
-    def _taken(self, guest: Needs, source: Pool | None) -> dict[str, float]:
-        """Return the room that the guest takes, by pool: its copy grows, and a disk without one comes whole."""
-        taken: dict[str, float] = {}
-        for disk in guest.disks:
-            found, whole = self.pool.datasets.get(disk.dataset) if self.pool else None, 0
-            if found is None and source is not None and (found := source.datasets.get(disk.dataset)) is not None:
-                whole = found.used
-            if found is not None:
-                pool = disk.dataset.partition("/")[0]
-                taken[pool] = taken.get(pool, 0.0) + whole + _GROWTH * (found.volsize or found.referenced)
-        return taken
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,9 +50,10 @@ def place_all(guests: Sequence[Needs], places: Sequence[TargetNode], terms: Term
         order = guest.startup.order
         return order is None, order or 0, guest.vmid
 
-    settled = [_place(guest, places, terms) for guest in sorted(guests, key=start_order)]
+    doubts: dict[int, list[Doubt]] = defaultdict(list)
+    settled = [_place(guest, places, terms, doubts) for guest in sorted(guests, key=start_order)]
     staying = sorted((one for one in settled if isinstance(one, NotMoved)), key=lambda one: one.vmid)
-    return Decision(tuple(one for one in settled if isinstance(one, Relocated)), tuple(staying))
+    return Decision(tuple(one for one in settled if isinstance(one, Relocated)), tuple(staying), dict(doubts))
 
 
 @dataclass(slots=True)
@@ -168,24 +61,40 @@ class _Offer:
     place: TargetNode
     copy: Copy
     crowded: str
+    fit: Fit
+    """The devices and files without which the guest stays off on the node, and what could not be checked there."""
+
+    @property
+    def rank(self) -> tuple[bool, int, bool, bool, int]:
+        """The lowest rank wins. A newer replica outranks a doubt: a slow source must not cost data."""
+        fit = self.fit
+        return bool(self.crowded), -(self.copy.moment or 0), bool(fit.obstacles), bool(fit.doubts), self.place.guests
 
 
-def _place(guest: Needs, places: Sequence[TargetNode], terms: Terms) -> Relocated | NotMoved:
+def _place(
+    guest: Needs, places: Sequence[TargetNode], terms: Terms, doubts: dict[int, list[Doubt]]
+) -> Relocated | NotMoved:
     why = _stuck(guest)
     if why:
         return NotMoved(guest.vmid, guest.type, guest.name, why)
     found, rejected = _offers(guest, places, start=terms.starts(guest))
     offers = [one for one in found if one.place.asked]
+    for place in places:
+        if guest.disks and place.pool is None and guest.vmid in place.replicas:
+            doubts[guest.vmid].append(Doubt(place.name, "the ZFS replicas"))
+    for offer in offers:
+        if offer.fit.doubts:
+            doubts[guest.vmid] += offer.fit.doubts
     if not offers:
         rejected += [Rejected(one.place.name, _UNASKED) for one in found]
         return NotMoved(guest.vmid, guest.type, guest.name, "no node can take it", tuple(rejected))
-    best = min(offers, key=lambda one: (bool(one.crowded), -(one.copy.moment or 0), one.place.guests))
+    best = min(offers, key=lambda offer: offer.rank)
     rejected += [_passed_over(one, best) for one in found if one is not best]
     risks = (*_risks(guest, best, terms), *_overflow(best, offers))
     open_ = tuple(risk for risk in risks if f"{risk.code}:{guest.vmid}" not in terms.accepted)
     if open_:
         return NotMoved(guest.vmid, guest.type, guest.name, open_[0].why, tuple(rejected), open_)
-    start = terms.starts(guest) and not best.place.missing_devices(guest)
+    start = terms.starts(guest) and not best.fit.obstacles
     best.place.take(guest, start=start)
     return Relocated(
         vmid=guest.vmid,
@@ -203,7 +112,7 @@ def _place(guest: Needs, places: Sequence[TargetNode], terms: Terms) -> Relocate
         unlock=guest.lock,
         rejected=tuple(rejected),
         risks=risks,
-        stale=(*(stale(guest, best.place.pool) if best.place.pool else ()), *_snippets(guest, best.place.name)),
+        stale=(*(stale(guest, best.place.pool) if best.place.pool else ()), *_missing_files(guest, best.place)),
         media=guest.media,
         lost_at_most=_lost_at_most(best.copy, terms.end),
     )
@@ -218,11 +127,11 @@ def _stuck(guest: Needs) -> str:
     return guest.bound[0] if guest.bound else ""
 
 
-def _snippets(guest: Needs, target: str) -> Iterator[str]:
-    """Yield the files that no replication takes along, and what starts the guest without them."""
-    program = "qm" if guest.type == "qemu" else "pct"
-    for key, name in guest.snippets:
-        yield f"it starts only if {target} has {name}, too: copy it there, or {program} set {guest.vmid} --delete {key}"
+def _missing_files(guest: Needs, target: TargetNode) -> Iterator[str]:
+    """Yield the files to copy to the target before the guest can start there. Replication does not copy them."""
+    for obstacle in can_start(guest, target).obstacles:
+        if obstacle.need is Need.FILE:
+            yield f"{obstacle.why}: provide it there, or remove the option"
 
 
 def _offers(guest: Needs, places: Sequence[TargetNode], *, start: bool) -> tuple[list[_Offer], list[Rejected]]:
@@ -233,7 +142,7 @@ def _offers(guest: Needs, places: Sequence[TargetNode], *, start: bool) -> tuple
         # Most nodes have nothing of most guests, which can be told at once.
         if wanted and place.pool is not None and place.pool.datasets.keys().isdisjoint(wanted):
             if place.asked:
-                rejected.append(place.bare)
+                rejected.append(_without_replica(place.name))
             continue
         if not guest.disks:
             copy = Copy()
@@ -241,12 +150,21 @@ def _offers(guest: Needs, places: Sequence[TargetNode], *, start: bool) -> tuple
             copy = Copy("its pool was not read")
         else:
             copy = copy_of(guest.disks, place.pool, left=guest.vmid in place.left)
-        why = copy.lacks or next(iter(place.unfit(guest)), "")
+        # The start step ejects an ISO image that the node does not have.
+        fit = can_start(guest, place).without(Need.MEDIUM)
+        required = fit.without(Need.DEVICE, Need.FILE)
+        why = copy.lacks or (required.why if required.obstacles else "")
         if why and place.asked:
             rejected.append(Rejected(place.name, why))
         elif not why:
-            offers.append(_Offer(place, copy, place.crowded(guest, start=start and not place.missing_devices(guest))))
+            crowded = place.crowded(guest, start=start and not fit.obstacles)
+            offers.append(_Offer(place, copy, crowded, fit if start else required))
     return offers, rejected
+
+
+@cache
+def _without_replica(node: str) -> Rejected:
+    return Rejected(node, NONE.lacks)
 
 
 def _passed_over(offer: _Offer, best: _Offer) -> Rejected:
@@ -256,6 +174,8 @@ def _passed_over(offer: _Offer, best: _Offer) -> Rejected:
         why = _UNASKED
     elif offer.crowded and not best.crowded:
         why = offer.crowded
+    elif newer >= 0 and offer.fit.why:
+        why = offer.fit.why
     else:
         why = f"its copy is {-newer} s older" if newer < 0 else "another one has as much"
     return Rejected(offer.place.name, why, max(0, newer))
@@ -300,8 +220,9 @@ def _risks(guest: Needs, best: _Offer, terms: Terms) -> Iterator[Risk]:
         yield Risk(COPY_WRITTEN_TO, f"its copy on {best.place.name} was written to")
     if best.crowded:
         yield Risk(NO_ROOM_FOR_GUEST, f"no room on {best.place.name}: {best.crowded}")
-    if (missing := best.place.missing_devices(guest)) and terms.starts(guest):
-        yield Risk(DEVICE_OF_LOST_NODE, missing[0])
+    for need, code in ((Need.DEVICE, DEVICE_OF_LOST_NODE), (Need.FILE, FILE_MISSING_ON_TARGET)):
+        if why := next((obstacle.why for obstacle in best.fit.obstacles if obstacle.need is need), ""):
+            yield Risk(code, why)
 
 
 def _overflow(best: _Offer, offers: Sequence[_Offer]) -> Iterator[Risk]:

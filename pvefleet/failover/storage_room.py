@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 from parsers.storage_cfg import Storage
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.failover.migration_obstacles import sent_whole
 from pvefleet.guests.guest_inventory import Guest
+from pvefleet.guests.migration_volumes import sent_whole
 
 GIB = 2**30
 

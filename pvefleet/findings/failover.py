@@ -153,4 +153,32 @@ DISKS_OF_DIFFERENT_MOMENTS = Kind(
     "FOV-W-0025:{subject}='why'",
     acceptable=True,
 )
-"""Every kind of finding about a failover, and about the way back."""
+
+TARGET_NOT_VERIFIED = Kind(
+    "FOV-W-0026",
+    "it is unknown whether a node can run the guest",
+    "A source on the node timed out, failed or is missing from the recording, so the guest's requirements could not "
+    "be checked there. This does not mean that the guest cannot move. If the ZFS replicas of a node were not read, "
+    "that node may hold a newer replica than the one in the plan.",
+    "Run the command again, or add --accept FOV-W-0026:{subject}='why' to move the guests without the check. To find "
+    "out why the source fails: fab cluster.check",
+    acceptable=True,
+)
+
+MIGRATION_NOT_PLANNED = Kind(
+    "FOV-E-0027",
+    "a source that the migration depends on was not read",
+    "Without this source it is unknown whether the guest can leave its node safely. The guest is neither migrated "
+    "nor shut down.",
+    "Run the command again. If the source stays unreadable, check the nodes: fab cluster.status",
+)
+
+FILE_MISSING_ON_TARGET = Kind(
+    "FOV-W-0028",
+    "a file that the guest needs is missing on the target",
+    "The guest does not start without its hookscript, its cloud-init snippets and the sources of its lxc.mount.entry "
+    "lines. Replication does not copy them.",
+    "Put the file on the target and run the command again. To move the guest and leave it stopped: fab "
+    "guest.failover {lost} --accept FOV-W-0028:{subject}='why'",
+    acceptable=True,
+)

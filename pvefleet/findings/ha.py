@@ -336,3 +336,13 @@ HARDWARE_WATCHDOG_UNUSED = Kind(
     "watchdog",
     acceptable=True,
 )
+
+RULE_MOVES_UNFIT_GUEST = Kind(
+    "HAV-W-0042",
+    "HA would move a guest that cannot migrate or start there",
+    "HA does not check disks, devices, bridges or files before it moves a guest, and it retries a failed migration "
+    "without limit. HA shuts a container down before each attempt, so the container stays down or keeps restarting.",
+    "Remove the obstacle, choose other nodes, or add --accept HAV-W-0042:{subject}='why' to make the change anyway. "
+    "The current rules: fab ha.rules",
+    acceptable=True,
+)

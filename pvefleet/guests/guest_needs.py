@@ -12,6 +12,7 @@ from functools import lru_cache
 
 from parsers.guest_conf import GuestConf, Options
 from parsers.storage_cfg import Storage
+from pvefleet.facts.guest_prerequisites import Version, pinned_version
 from pvefleet.guests.cpu_models import flags_of
 from pvefleet.guests.replication_cover import (
     Volume,
@@ -64,6 +65,25 @@ class Mapped:
 
 
 @dataclass(frozen=True, slots=True)
+class NeededFile:
+    """An ISO image or a snippet without which a guest does not start. *key* is the option that names the *volume*."""
+
+    key: str
+    volume: str
+    shared: bool
+
+    @property
+    def storage(self) -> str:
+        """The storage that holds the file."""
+        return self.volume.partition(":")[0]
+
+    @property
+    def is_medium(self) -> bool:
+        """Whether the file is an ISO image, which can be ejected."""
+        return _ISO in self.volume
+
+
+@dataclass(frozen=True, slots=True)
 class Startup:
     """When a guest is started among others: by *order*, and last without one. *pause* is in seconds."""
 
@@ -84,9 +104,11 @@ class Needs:
         bound: what exists on its own node alone, a clause each: it cannot be anywhere else.
         devices: what it is handed of its own node's hardware, a clause each: it does not start elsewhere as it is.
         memories: its snapshots that hold its memory on local ZFS, each with the dataset.
-        media: the drives with ISO images, each with its image: it starts without them.
+        media: the drives with ISO images, each with its image.
         shared: what it writes to on shared storage, by the names in its configuration.
-        snippets: files on its own node's storages without which it does not start, each behind the option that has it.
+        files: its ISO images, its hookscript and its cloud-init snippets.
+        host_paths: the paths that raw ``lxc.mount.entry`` lines mount, unless they are optional.
+        machine: the machine version that a VM is pinned to, or None.
         mapped: devices of which each node may have its own under the same name.
     """
 
@@ -109,8 +131,10 @@ class Needs:
     memories: tuple[tuple[str, str], ...] = ()
     media: tuple[tuple[str, str], ...] = ()
     shared: tuple[str, ...] = ()
-    snippets: tuple[tuple[str, str], ...] = ()
+    files: tuple[NeededFile, ...] = ()
     mapped: tuple[Mapped, ...] = ()
+    host_paths: tuple[str, ...] = ()
+    machine: Version | None = None
 
 
 def needs(vmid: int, kind: str, conf: GuestConf, storages: Mapping[str, Storage]) -> Needs:
@@ -161,8 +185,10 @@ def needs(vmid: int, kind: str, conf: GuestConf, storages: Mapping[str, Storage]
         memories=tuple(_memories(conf, storages)),
         media=tuple(media),
         shared=tuple(shared),
-        snippets=tuple(_snippets(values, storages)),
+        files=tuple(_files(values, media, storages)),
         mapped=mapped,
+        host_paths=() if machine else tuple(_host_paths(options)),
+        machine=pinned_version(values.get("machine", "")),
     )
 
 
@@ -223,13 +249,23 @@ def _storage(disk: str) -> Iterator[str]:
         yield volume.partition(":")[0]
 
 
-def _snippets(values: Mapping[str, str], storages: Mapping[str, Storage]) -> Iterator[tuple[str, str]]:
-    for key in ("hookscript", "cicustom"):
-        for word in values.get(key, "").split(","):
-            name = word.rpartition("=")[2]
-            storage = storages.get(name.partition(":")[0])
-            if storage is not None and not is_shared(storage):
-                yield key, name
+def _files(
+    values: Mapping[str, str], media: list[tuple[str, str]], storages: Mapping[str, Storage]
+) -> Iterator[NeededFile]:
+    snippets = [(key, word) for key in ("hookscript", "cicustom") if key in values for word in values[key].split(",")]
+    for key, text in (*media, *snippets):
+        volume = text.rpartition("=")[2]
+        storage = storages.get(volume.partition(":")[0])
+        if storage is not None:
+            yield NeededFile(key, volume, is_shared(storage))
+
+
+def _host_paths(options: Options) -> Iterator[str]:
+    for key, value in options:
+        if key == "lxc.mount.entry" and value.startswith("/"):
+            source, *fields = value.split()
+            if len(fields) < 3 or "optional" not in fields[2].split(","):
+                yield source
 
 
 def _is_written(key: str, disk: str) -> bool:

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
+from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.membership import membership
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.zfs import Dataset, VolumeSnapshot
@@ -58,6 +59,23 @@ class Pool:
 
 def pool_of(facts: ClusterFacts, node: str) -> Pool | None:
     """Return what a node's pools hold; None where they were not read. *facts* hold ZFS."""
+    pools = _pools(facts)
+    if node not in pools:
+        pools[node] = _pool(facts, node)
+    return pools[node]
+
+
+@cached_per_facts
+def _pools(_facts: ClusterFacts) -> dict[str, Pool | None]:
+    return {}
+
+
+@cached_per_facts
+def _view(facts: ClusterFacts) -> ReplicationView:
+    return replication_view(facts, membership(facts))
+
+
+def _pool(facts: ClusterFacts, node: str) -> Pool | None:
     seen = next((one.zfs for one in facts.seen if one.name == node), None)
     if seen is None or seen.datasets.value is None or seen.snapshots.value is None:
         return None
@@ -89,7 +107,7 @@ def tails(facts: ClusterFacts, job: str, *, source: str, target: str) -> tuple[T
     ours, theirs = pool_of(facts, source), pool_of(facts, target)
     if ours is None or theirs is None:
         return None
-    return tails_between(replication_view(facts, membership(facts)), job, (source, ours), (target, theirs))
+    return tails_between(_view(facts), job, (source, ours), (target, theirs))
 
 
 def tails_between(

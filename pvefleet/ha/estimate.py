@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
 
 from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_view import HaView
 from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.status import GuestState
+from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.findings.ha import RULE_MOVES_UNFIT_GUEST
+from pvefleet.guests.fit import Fit, doubt_findings
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_list import memory_mib
 from pvefleet.guests.guest_needs import MIB
+from pvefleet.guests.node_fit import can_migrate, can_recover
 from pvefleet.ha.forecast import Fate, Outcome, forecast
 from pvefleet.ha.guest_steps import release
 from pvefleet.ha.node_choice import Load, Size, bonds
@@ -91,17 +95,30 @@ def _counts_all(facts: ClusterFacts, view: HaView) -> bool:
     return any(release(node) >= _COUNTS_ALL_SINCE for node in facts.seen if node.name == manager)
 
 
+def fit_of(facts: ClusterFacts, guest: Guest, outcome: Outcome) -> Fit:
+    """Check that the guest reaches and runs on the node that HA chooses for it. HA itself does not check that."""
+    if outcome.fate is Fate.RECOVERED:
+        return can_recover(facts, guest, outcome.target, starts=outcome.runs)
+    if outcome.fate is Fate.MOVES and outcome.target != guest.node:
+        return can_migrate(facts, guest, outcome.target, by_ha=True, runs=outcome.runs)
+    return Fit()
+
+
+def obstructed(guest: Guest, outcome: Outcome, fit: Fit) -> Outcome:
+    """Return what becomes of a guest whose move or recovery fails. Only a VM keeps running on its old node."""
+    if outcome.fate is Fate.RECOVERED:
+        return Outcome(Fate.STUCK, outcome.source, "", runs=False, why=fit.why)
+    keeps_running = guest.type == "qemu" and outcome.runs
+    why = fit.why if guest.type == "qemu" else f"{fit.why}; HA shuts the container down before it tries"
+    return replace(outcome, fate=Fate.STUCK, target=outcome.source, runs=keeps_running, why=why)
+
+
 def moves(facts: ClusterFacts, before: HaView, after: HaView) -> tuple[GuestMove, ...]:
     """Return the guests that HA would move, or could not move, once its rules are others."""
-    if not before.managed or before.available is None or (before.manager and before.manager.disarm):
-        return ()
-    now, then = estimate(facts, before), estimate(facts, after)
-    guests = {sid_of(guest): guest for guest in guest_inventory(facts).guests}
     found = []
-    for sid, outcome in then.outcomes.items():
-        guest, unchanged = guests.get(sid), now.outcomes.get(sid)
-        if guest is None or outcome == unchanged or outcome.fate not in (Fate.MOVES, Fate.STUCK):
-            continue
+    for guest, planned, estimated in _changes(facts, before, after):
+        fit = fit_of(facts, guest, planned)
+        outcome = obstructed(guest, planned, fit) if fit.obstacles else planned
         found.append(
             GuestMove(
                 guest=guest.vmid,
@@ -111,11 +128,35 @@ def moves(facts: ClusterFacts, before: HaView, after: HaView) -> tuple[GuestMove
                 copy_age=None,
                 lost=0,
                 starts=outcome.runs,
-                why=outcome.why or _how(guest, then),
+                why=outcome.why or fit.why or _how(guest, estimated),
                 rejected=(),
             )
         )
     return tuple(sorted(found, key=lambda one: one.guest))
+
+
+def move_findings(facts: ClusterFacts, before: HaView, after: HaView) -> Iterator[Finding]:
+    """Yield the moves after a change of rules or groups that would fail, or that could not be checked."""
+    doubts = {}
+    for guest, outcome, _ in _changes(facts, before, after):
+        fit = fit_of(facts, guest, outcome)
+        if fit.obstacles:
+            message = f"HA would try to move {sid_of(guest)} to {outcome.target}, which fails: {fit.why}"
+            yield RULE_MOVES_UNFIT_GUEST.finding(sid_of(guest), message, [other.why for other in fit.obstacles[1:]])
+        else:
+            doubts[guest.vmid] = fit.doubts
+    yield from doubt_findings(doubts)
+
+
+def _changes(facts: ClusterFacts, before: HaView, after: HaView) -> Iterator[tuple[Guest, Outcome, Estimate]]:
+    """Yield the guests that HA would move, or find no node for, because of the change."""
+    if not before.managed or before.available is None or (before.manager and before.manager.disarm):
+        return
+    now, then = estimate(facts, before), estimate(facts, after)
+    guests = {sid_of(guest): guest for guest in guest_inventory(facts).guests}
+    for sid, outcome in then.outcomes.items():
+        if sid in guests and outcome != now.outcomes.get(sid) and outcome.fate in (Fate.MOVES, Fate.STUCK):
+            yield guests[sid], outcome, then
 
 
 def _how(guest: Guest, estimated: Estimate) -> str:

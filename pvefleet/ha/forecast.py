@@ -74,6 +74,7 @@ def forecast(view: HaView, bonds: Bonds, load: Load, *, drained: frozenset[str] 
     """
     alive = load.online | drained
     services = {one.sid: one for one in _services(view, bonds, alive)}
+    _keep_stopped_in_maintenance(view, tuple(services.values()))
     for one in services.values():
         _count(one, load)
     order = [services[sid] for sid in sorted(services)]
@@ -83,6 +84,20 @@ def forecast(view: HaView, bonds: Bonds, load: Load, *, drained: frozenset[str] 
         one.state = "recovery" if one.state == "fence" else one.state
     _come_to_rest(order, bonds, load, drained)
     return {one.sid: _outcome(one, bonds, load, drained) for one in order}
+
+
+def _keep_stopped_in_maintenance(view: HaView, services: Sequence[_Service]) -> None:
+    """Leave stopped guests on a node that goes off during maintenance, unless another guest has the node fenced."""
+
+    def is_stopped(service: _Service) -> bool:
+        known = view.services.get(service.sid)
+        return not service.starts and known is not None and known.state == "stopped"
+
+    lost = [service for service in services if service.state == "fence"]
+    fenced = {service.node for service in lost if not is_stopped(service)}
+    for service in lost:
+        if service.node not in fenced and view.node_states.get(service.node) == "maintenance":
+            service.state = "stopped"
 
 
 def _come_to_rest(order: Sequence[_Service], bonds: Bonds, load: Load, drained: frozenset[str]) -> None:

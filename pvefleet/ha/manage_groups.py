@@ -65,6 +65,7 @@ class _ManageGroup(Procedure[Premise]):
             old = _group_of(one.before)
             if old not in ("", self.group):
                 yield RULE_LOSES_GUEST.finding(old, f"group {old} loses {one.sid}: a guest has one group")
+        yield from estimate.move_findings(facts, *self._views(facts))
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return the group as it is and is to be, and the guests for which that changes something."""
@@ -86,9 +87,13 @@ class _ManageGroup(Procedure[Premise]):
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return the guests that HA would move because of it."""
+        return estimate.moves(facts, *self._views(facts))
+
+    def _views(self, facts: ClusterFacts) -> tuple[HaView, HaView]:
+        """Return HA before and after the change."""
         ha, premise = self._change(facts)
         members = {one.sid: _group_of(one.after) for one in premise.guests}
-        return estimate.moves(facts, ha, with_group(facts, ha, self.group, premise.after, members))
+        return ha, with_group(facts, ha, self.group, premise.after, members)
 
     def _change(self, facts: ClusterFacts) -> tuple[HaView, Premise]:
         ha = ha_view(facts, membership(facts))

@@ -24,7 +24,9 @@ from pvefleet.ha.rule_settings import RuleSettings, require_rules, rules, with_r
 from pvefleet.ha.rule_wish import RuleWish, wished_rule
 
 _MOST_RULES = 4
-READS = frozenset({Section.QUORUM, Section.HA, Section.GUESTS, Section.GUEST_CONFIGS})
+READS = frozenset(
+    {Section.QUORUM, Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG, Section.ROOM}
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +68,7 @@ class _ManageRule(Procedure[Premise]):
             for one in rule_findings(then, judge(then), membership(facts))
             if one.code == RULE_WITHOUT_NODE and one.subject == self.rule
         )
+        yield from estimate.move_findings(facts, ha, then)
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return the rule as it is, and as it is to be."""

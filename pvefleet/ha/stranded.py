@@ -13,10 +13,10 @@ from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
+from pvefleet.guests.fit import Doubt
 from pvefleet.guests.guest_list import choose
-from pvefleet.guests.guest_needs import needs
+from pvefleet.guests.node_fit import can_recover, needs_of
 from pvefleet.guests.selector import parse
-from pvefleet.guests.snapshot_disks import jobs_of, view
 from pvefleet.ha.estimate import estimate
 from pvefleet.ha.forecast import Fate
 from pvefleet.ha.guest_steps import HaSettings, settings_of
@@ -26,7 +26,9 @@ from pvefleet.ha.rule_settings import groups, rules, with_group, with_rules
 from pvefleet.ha.rule_steps import RuleChange
 from pvefleet.ha.rule_wish import sid_of
 
-READS = frozenset({Section.QUORUM, Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG})
+READS = frozenset(
+    {Section.QUORUM, Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG, Section.ROOM}
+)
 
 
 class Trouble(StrEnum):
@@ -174,15 +176,11 @@ def _lacks(facts: ClusterFacts, guest: Guest, target: str) -> tuple[str, bool]:
 
     HA looks at neither: it moves the configuration, and the guest ends in error there.
     """
-    storages = view(facts).storages
-    if guest.conf is None or storages is None:
-        return "what it needs was not read", False
-    wants = needs(guest.vmid, guest.type, guest.conf, storages)
-    if alone := [*wants.bound, *wants.devices]:
-        return alone[0], False
-    if wants.disks and target not in {job.target for job in jobs_of(facts, guest)}:
-        return f"{target} has no copy of its disks", False
-    return "", bool(wants.disks)
+    wanted = needs_of(facts, guest)
+    if isinstance(wanted, Doubt):
+        return wanted.why, False
+    fit = can_recover(facts, guest, target)
+    return ("", bool(wanted.disks)) if fit.may_try else (fit.why, False)
 
 
 def reasons(facts: ClusterFacts, one: Stranded) -> Iterator[str]:

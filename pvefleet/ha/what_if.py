@@ -18,9 +18,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.words import size
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.ha import GUESTS_WITHOUT_NODE, NODE_TOO_SMALL, REST_WITHOUT_QUORUM
+from pvefleet.guests.fit import Doubt, doubt_findings
 from pvefleet.guests.guest_inventory import guest_inventory
-from pvefleet.guests.guest_needs import needs
-from pvefleet.guests.snapshot_disks import jobs_of, view
 from pvefleet.ha import estimate
 from pvefleet.ha.estimate import Estimate, size_of
 from pvefleet.ha.forecast import Fate, Outcome
@@ -73,7 +72,9 @@ def what_if(facts: ClusterFacts, supposed: Supposition) -> WhatIfReport:
         findings += conflict_findings(now, then, supposed.rule)
     estimated = estimate.estimate(facts, then, lost=lost, drained=drained)
     quorate = keeps_quorum(facts, lost)
-    guests = tuple(_fates(facts, then, estimated, lost, drained, quorate=quorate))
+    fates = tuple(_fates(facts, then, estimated, lost, drained, quorate=quorate))
+    guests = tuple(fate for fate, _ in fates)
+    findings += doubt_findings({fate.vmid: doubts for fate, doubts in fates}, report=True)
     nodes = tuple(_nodes(facts, then, guests, lost | drained))
     findings += _findings(facts, guests, nodes, ", ".join(sorted(lost)), quorate=quorate)
     return WhatIfReport(
@@ -106,18 +107,20 @@ def _fates(
     drained: frozenset[str],
     *,
     quorate: bool,
-) -> Iterator[GuestFate]:
+) -> Iterator[tuple[GuestFate, tuple[Doubt, ...]]]:
     for guest in guest_inventory(facts).guests:
         outcome = estimated.outcomes.get(sid_of(guest))
         if outcome is None and guest.node not in lost | drained:
             continue
         fate = outcome or _beside_ha(guest, lost)
+        doubts: tuple[Doubt, ...] = ()
         if outcome and not quorate:
             fate = Outcome(Fate.STUCK, guest.node, "", runs=False, why="without quorum HA starts nothing")
-        elif outcome and outcome.fate in (Fate.MOVES, Fate.RECOVERED) and (why := _bound(facts, guest, outcome)):
-            there = "" if guest.node in lost else guest.node
-            fate = Outcome(Fate.STUCK, guest.node, there, runs=bool(there) and outcome.runs, why=why)
-        yield GuestFate(
+        elif outcome and (fit := estimate.fit_of(facts, guest, outcome)).obstacles:
+            fate = estimate.obstructed(guest, outcome, fit)
+        elif outcome:
+            doubts = fit.doubts
+        row = GuestFate(
             sid=sid_of(guest),
             vmid=guest.vmid,
             name=guest.name or "",
@@ -127,7 +130,9 @@ def _fates(
             fate=fate.fate,
             runs=fate.runs,
             why=fate.why,
+            unknown=tuple(doubt.why for doubt in doubts),
         )
+        yield row, doubts
 
 
 def _beside_ha(guest: Guest, lost: frozenset[str]) -> Outcome:
@@ -135,22 +140,6 @@ def _beside_ha(guest: Guest, lost: frozenset[str]) -> Outcome:
     if guest.node in lost:
         return Outcome(Fate.LEFT, guest.node, "", runs=False, why=f"fab guest.failover {guest.node}" if runs else "")
     return Outcome(Fate.LEFT, guest.node, guest.node, runs, why="fab guest.migrate" if runs else "")
-
-
-def _bound(facts: ClusterFacts, guest: Guest, outcome: Outcome) -> str:
-    """Return what keeps a guest from running on the node that HA chooses: HA does not look at that."""
-    storages = view(facts).storages
-    if guest.conf is None or storages is None:
-        return ""
-    wants = needs(guest.vmid, guest.type, guest.conf, storages)
-    if outcome.fate is Fate.MOVES or not outcome.runs:
-        # A migration takes its disks along; one that is off needs them when it is started.
-        return wants.devices[0] if wants.devices and outcome.runs else ""
-    copies = {job.target for job in jobs_of(facts, guest)}
-    alone = [*wants.bound, *wants.devices]
-    if wants.disks and outcome.target not in copies:
-        alone.append(f"{outcome.target} has no copy of its disks")
-    return alone[0] if alone else ""
 
 
 def _nodes(facts: ClusterFacts, ha: HaView, guests: Sequence[GuestFate], gone: frozenset[str]) -> Iterator[NodeFate]:

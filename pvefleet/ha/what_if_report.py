@@ -22,6 +22,7 @@ class GuestFate:
         fate: see :class:`Fate`.
         runs: would it run then?
         why: what keeps it from where it should be, or who would have to help; empty where there is nothing to say.
+        unknown: the sources that were not read. If there are any, *fate* and *runs* only state what HA would try.
     """
 
     sid: str
@@ -33,6 +34,7 @@ class GuestFate:
     fate: Fate
     runs: bool
     why: str
+    unknown: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

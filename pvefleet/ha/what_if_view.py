@@ -51,6 +51,8 @@ def _what(one: GuestFate) -> Cell:
         return f"{what}: {one.why}" if one.why else what, "warn" if one.why else "unseen"
     if one.fate is Fate.STAYS:
         return "stays", "unseen"
+    if one.unknown:
+        return f"unknown: {one.unknown[0]}", "warn"
     if not one.runs:
         return "goes along, and is off", ""
     if one.fate is Fate.RECOVERED:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -23,8 +24,10 @@ from pvefleet.findings import drill as kinds
 from pvefleet.findings.ha import REST_WITHOUT_QUORUM
 from pvefleet.findings.output import SOURCE_NOT_KEPT
 from pvefleet.guests.copies import copy_of
+from pvefleet.guests.fit import Doubt, doubt_findings
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_needs import Needs, needs
+from pvefleet.guests.node_fit import can_recover
 from pvefleet.guests.replica_tail import pool_of
 from pvefleet.ha.forecast import Fate
 from pvefleet.ha.what_if import keeps_quorum
@@ -68,14 +71,16 @@ def drill(facts: ClusterFacts, lost: str, objectives: Objectives, proofs: Mappin
     findings = [*unread_nodes(facts, membership(facts)), *_unread(facts)]
     every = [one for one in guest_inventory(facts).guests if one.outside is None and not _is_template(one)]
     rows: list[GuestDrill] = []
+    doubts: dict[int, Sequence[Doubt]] = {}
     for node in [lost] if lost else sorted({one.node for one in every}):
         if not keeps_quorum(facts, frozenset({node})):
             findings.append(REST_WITHOUT_QUORUM.finding(node, f"without {node} the rest would have no quorum"))
-        theirs = _of_node(facts, node, [one for one in every if one.node == node])
+        theirs = _of_node(facts, node, [one for one in every if one.node == node], doubts)
         rows += [_proven(one, proofs.get(one.vmid)) for one in theirs]
     others = [node.name for node in facts.nodes]
     # What a file does not hold is told once, and is nothing that would stop a guest.
     lacks = any(one.code == SOURCE_NOT_KEPT for one in findings)
+    findings += () if lacks else doubt_findings(doubts, report=True)
     judged = [row for row in rows if not (lacks and row.way is Way.UNKNOWN)]
     findings += [one for row in judged for one in _missed(row, objectives, others)]
     return DrillReport(
@@ -100,7 +105,10 @@ def _all_backups_seen(facts: ClusterFacts, without: str) -> bool:
     return all(seen and seen.value and not seen.value.unread for seen in others)
 
 
-def _of_node(facts: ClusterFacts, node: str, guests: Sequence[Guest]) -> Iterator[GuestDrill]:
+def _of_node(
+    facts: ClusterFacts, node: str, guests: Sequence[Guest], doubts: dict[int, Sequence[Doubt]]
+) -> Iterator[GuestDrill]:
+    """Yield the drill of each guest of *node*, and add the unread sources that it depends on to *doubts*."""
     storages, now = storages_of(facts), int(clock_of(facts))
     if not speaking(facts) or storages is None:
         why = "no node with quorum was read" if storages is not None else "the storages were not read"
@@ -109,6 +117,9 @@ def _of_node(facts: ClusterFacts, node: str, guests: Sequence[Guest]) -> Iterato
     decision = decide(facts, Wish(node), supposed=True)
     going, staying = _timed(facts, decision.going), {one.vmid: one for one in decision.staying}
     fates, backups = ha_fates(facts, node), newest_backups(facts, without=node)
+    doubts.update(decision.doubts)
+    manager = ha_view(facts, membership(facts)).manager
+    ha_seconds = _WITH_MANAGER if manager and manager.master_node == node else _BY_HA
     for guest in guests:
         row = GuestDrill(guest.vmid, guest.name or "", node, Way.NONE)
         if guest.vmid in going:
@@ -118,7 +129,10 @@ def _of_node(facts: ClusterFacts, node: str, guests: Sequence[Guest]) -> Iterato
             row = replace(row, way=Way.UNKNOWN, obstacles=(staying[guest.vmid].why,))
         else:
             wants = needs(guest.vmid, guest.type, guest.conf, storages)
-            row = _held(facts, row, wants, staying[guest.vmid], fates.get(guest.vmid))
+            fate = fates.get(guest.vmid)
+            row = _held(facts, row, wants, staying[guest.vmid], fate, ha_seconds)
+            if fate and fate.unknown and fate.target:
+                doubts[guest.vmid] = can_recover(facts, guest, fate.target).doubts
         if row.way is Way.NONE and guest.vmid in backups:
             there, backup = backups[guest.vmid]
             seconds = _AROUND_A_RESTORE + round(backup.size / _RESTORED)
@@ -135,23 +149,24 @@ def _timed(facts: ClusterFacts, going: Sequence[Relocated]) -> dict[int, tuple[R
     timers = cluster_timers(facts)
     seconds = round(timers.node_loss if timers else 0) + _PROOF_AND_MOVE
     found: dict[int, tuple[Relocated, int]] = {}
+    started: Counter[str] = Counter()
     for guest in going:
-        before = sum(one.target == guest.target for one, _ in found.values())
-        found[guest.vmid] = guest, seconds + _START * (before // _AT_ONCE + 1)
+        found[guest.vmid] = guest, seconds + _START * (started[guest.target] // _AT_ONCE + 1)
+        started[guest.target] += 1
         seconds += guest.pause
     return found
 
 
-def _held(facts: ClusterFacts, row: GuestDrill, wants: Needs, stays: NotMoved, fate: GuestFate | None) -> GuestDrill:
+def _held(
+    facts: ClusterFacts, row: GuestDrill, wants: Needs, stays: NotMoved, fate: GuestFate | None, ha_seconds: int
+) -> GuestDrill:
     """Return it for a guest that a failover leaves where it is: HA's, or one that something keeps."""
     if fate is not None and fate.fate is Fate.RECOVERED and fate.target:
         pool = pool_of(facts, fate.target)
         copy = copy_of(wants.disks, pool) if pool else None
         if not wants.bound and (not wants.disks or (copy and not copy.lacks)):
-            manager = ha_view(facts, membership(facts)).manager
-            seconds = _WITH_MANAGER if manager and manager.master_node == row.node else _BY_HA
             moment = copy.moment if copy else None
-            return replace(row, way=Way.HA, target=fate.target, moment=moment, recovery_seconds=seconds)
+            return replace(row, way=Way.HA, target=fate.target, moment=moment, recovery_seconds=ha_seconds)
     why = [f"HA: {fate.why}" if fate.why else "HA would start it where its disks are not"] if fate else [stays.why]
     why += [f"{one.node}: {one.why}" for one in stays.rejected]
     pools = [(one.name, pool_of(facts, one.name)) for one in facts.seen if one.name != row.node]

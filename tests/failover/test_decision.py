@@ -91,11 +91,16 @@ def test_files_that_no_replication_takes_along_are_named_with_what_starts_the_gu
     )
     world.guest(100, {"pve03": 1}, f"onboot: 1\n{snippets}")
 
-    (one,) = decided(world).going
+    missing = "hookscript needs local:snippets/tell.pl, which does not exist on pve03"
+    assert why(decided(world)) == {100: missing}
 
-    assert one.stale == (
-        "it starts only if pve03 has local:snippets/tell.pl, too: copy it there, or qm set 100 --delete hookscript",
-        "it starts only if pve03 has local:snippets/user.yaml, too: copy it there, or qm set 100 --delete cicustom",
+    (guest,) = decided(world, "FOV-W-0028:100").going
+
+    assert guest.start is False
+    assert guest.stale == (
+        f"{missing}: provide it there, or remove the option",
+        "cicustom needs local:snippets/user.yaml, which does not exist on pve03: "
+        "provide it there, or remove the option",
     )
 
 
@@ -116,6 +121,9 @@ def test_copies_of_different_moments_and_what_follows_no_guest_are_said(world: F
 
 def test_disks_on_shared_storage_that_works_there_lose_nothing(world: FailoverWorld) -> None:
     world.vm(100, "pve02", "scsi0: nas:100/vm-100-disk-0.qcow2\nonboot: 1\n")
+    inactive = "Name Type Status Total Used Available %\nnas nfs inactive 0 0 0 0%\n"
+    for name in ("pve01", "pve03"):
+        world[name].overrides["room-storages"] = (0, inactive, "")
     assert why(decided(world)) == {100: "no node can take it"}
 
     world["pve03"].overrides["room-storages"] = (
@@ -261,20 +269,14 @@ def test_only_the_node_that_is_asked_for_takes_guests(world: FailoverWorld) -> N
     assert why(decided(world, to="pve01")) == {101: "no node can take it"}
 
 
-@pytest.mark.parametrize(
-    ("broken", "said"),
-    [
-        ("room-machinery", "its memory and processors were not seen"),
-        ("zfs-snapshots", "its pool was not read"),
-    ],
-)
-def test_what_was_not_seen_of_a_node_is_not_taken_for_room(world: FailoverWorld, broken: str, said: str) -> None:
+def test_a_node_whose_pool_was_not_read_takes_no_guest_and_is_reported(world: FailoverWorld) -> None:
     world.guest(100, {"pve03": 1})
-    world["pve03"].overrides[broken] = (124, "", "")
+    world["pve03"].overrides["zfs-snapshots"] = (124, "", "")
 
-    (one,) = decided(world).staying
+    decision = decided(world)
 
-    assert [other.why for other in one.rejected if other.node == "pve03"] == [said]
+    assert [node.why for node in decision.staying[0].rejected if node.node == "pve03"] == ["its pool was not read"]
+    assert [doubt.why for doubt in decision.doubts[100]] == ["could not read the ZFS replicas on pve03"]
 
 
 def test_other_copies_are_written_to_again_only_where_that_takes_nothing_away(world: FailoverWorld) -> None:

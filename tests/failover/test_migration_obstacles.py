@@ -5,21 +5,39 @@ from __future__ import annotations
 import pytest
 
 from parsers import guest_conf, storage_cfg
-from pvefleet.failover.migration_obstacles import MigratingGuest, cloned_from, obstacles, sent_whole
-from pvefleet.failover.placement import TargetNode
+from pvefleet.guests.guest_inventory import guest_inventory
+from pvefleet.guests.migration_volumes import cloned_from, sent_whole
+from pvefleet.guests.node_fit import can_migrate
+from tests.support.drain_stage import DrainWorld
 from tests.support.replication_world import STORAGES
 
 MORE = "dir: gone\n\tpath /g\n\ndir: chains\n\tpath /c\n\tsnapshot-as-volume-chain 1\n\nlvm: thick\n\tvgname thick\n"
 STORAGE = {one.id: one for one in storage_cfg.read(f"{STORAGES}{MORE}")}
 WORKING = frozenset(STORAGE) - {"gone"}
-MAPPED = {("pci", "gpu"): False, ("pci", "vgpu"): True, ("usb", "key"): False, ("directory", "share"): False}
+MAPPINGS = (
+    "pci gpu\npci \tmap node=pve03\npci vgpu\npci \tlive-migration-capable 1\npci \tmap node=pve03\n"
+    "usb key\nusb \tmap node=pve03\ndirectory share\ndirectory \tmap node=pve03\n"
+)
 DISK = "scsi0: files:100/vm-100-disk-0.qcow2,size=1G\n"
 EARLIER = f"{DISK}[early]\n{DISK}snaptime: 1\n"
 
 
 def why(text: str, *, running: bool = False, kind: str = "qemu", job: str = "", clones: tuple[int, ...] = ()) -> str:
-    guest = MigratingGuest(100, kind, guest_conf.read(text), running, job, clones)
-    return "; ".join(obstacles(guest, STORAGE, TargetNode("pve03", None, None, WORKING, MAPPED)))
+    world = DrainWorld()
+    rows = "".join(f"{name} dir active 9 1 8 1%\n" for name in sorted(WORKING))
+    for node in world.nodes.values():
+        node.overrides["replication-storages"] = (0, f"{STORAGES}{MORE}", "")
+        node.overrides["room-storages"] = (0, f"Name Type Status Total Used Available %\n{rows}", "")
+        node.overrides["room-mappings"] = (0, MAPPINGS, "")
+    (world.vm if kind == "qemu" else world.ct)(100, "pve02", text, status="running" if running else "stopped")
+    for clone in clones:
+        world.vm(clone, "pve02", f"scsi0: files:100/base-100-disk-0.raw/{clone}/vm-{clone}-disk-0.qcow2\n")
+    if job:
+        world.job(job, "pve03", on="pve02", exists=False)
+    facts = world.failover()
+    fit = can_migrate(facts, guest_inventory(facts).guests[0], "pve03")
+    assert not fit.doubts
+    return "; ".join(obstacle.why for obstacle in fit.obstacles)
 
 
 @pytest.mark.parametrize("running", [False, True])

@@ -11,10 +11,11 @@ from pvefleet.evidence.last_moment import LastMoment
 from pvefleet.facts.room import Machinery
 from pvefleet.facts.zfs import Dataset, VolumeSnapshot
 from pvefleet.failover.decision import Decision, Relocated
-from pvefleet.failover.placement import TargetNode, Terms, place_all
+from pvefleet.failover.placement import Terms, place_all
 from pvefleet.findings.failover import COPY_AFTER_LOSS, LOSS_TOO_GREAT, NO_ROOM_FOR_GUEST, NO_ROOM_FOR_NEWEST_COPY
 from pvefleet.guests.guest_needs import LocalDisk, Needs, Startup
 from pvefleet.guests.replica_tail import Pool
+from pvefleet.guests.target_node import TargetNode
 
 GIB = 2**30
 DIED = 1_000_000

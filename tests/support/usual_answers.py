@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from base64 import b64encode
 from typing import TYPE_CHECKING
 
@@ -144,13 +145,22 @@ class UsualAnswers:
 
     def _room_storages(self, node: WorldNode) -> tuple[int, str, str]:
         head, size = "Name Type Status Total Used Available %\n", f"{9 << 30} {1 << 30} {8 << 30} 11.11%"
-        return 0, f"{head}local dir active {size}\nlocal-zfs zfspool active {size}\n", ""
+        configured = re.findall(r"^(\w+): (\S+)", self._replication_storages(node)[1], re.MULTILINE)
+        return 0, head + "".join(f"{name} {kind} active {size}\n" for kind, name in configured), ""
 
     def _backups(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "zone +0000\n", ""
 
     def _room_mappings(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "", ""
+
+    def _room_qemu(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, "installed QEMU emulator version 10.1.2 (pve-qemu-kvm_10.1.2-4)\n", ""
+
+    def _room_files(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, "storage local\nstorage files\n", ""
+
+    _room_host_paths = _nothing
 
     def _api_fingerprint(self, node: WorldNode) -> tuple[int, str, str]:
         body = b64encode(f"the certificate of {node.name}".encode()).decode()

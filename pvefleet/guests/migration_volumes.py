@@ -1,4 +1,4 @@
-"""What Proxmox VE's own migration refuses to take along: judged as ``qm migrate`` and ``pct migrate`` do it.
+"""The volumes of a migrating guest: the part of :mod:`pvefleet.guests.node_fit` that checks them, and what is sent.
 
 Local disks go, whatever storage they are on; what stays is bound to its node by name, or made of another guest's disk.
 Volumes that only a snapshot, or a pending change, names have to go as well.
@@ -13,10 +13,10 @@ from functools import lru_cache
 
 from parsers.guest_conf import GuestConf, Options
 from parsers.storage_cfg import Storage
-from pvefleet.failover.placement import TargetNode
 from pvefleet.guests.copies import bytes_of
-from pvefleet.guests.guest_needs import devices
+from pvefleet.guests.fit import Doubt, Obstacle
 from pvefleet.guests.replication_cover import REPLICABLE, dataset_of, is_shared, words_of
+from pvefleet.guests.target_node import TargetNode
 
 _DRIVE = re.compile(r"(?:(?:ide|sata|scsi|virtio|mp|unused)[0-9]+|efidisk0|tpmstate0|rootfs|vmstate)")
 _BASE = re.compile(r":(?:[0-9]+/)?((?:base|basevol)-[0-9]+-[^/]+)/")
@@ -25,8 +25,6 @@ _OWNER = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]+)-")
 _CLOUD_INIT = re.compile(r"vm-[0-9]+-cloudinit")
 _TYPES = frozenset({"dir", "btrfs", "zfspool", "lvmthin", "lvm"})
 """Types of local storage whose volumes can be sent."""
-_SEALS = frozenset({"amd-sev", "intel-tdx"})
-"""What encrypts a machine's memory for the one processor that it runs on."""
 _OFF = frozenset({"0", "no", "off", "false"})
 
 
@@ -65,13 +63,15 @@ class _Volume:
     snapshots: list[str] = field(default_factory=list)
 
 
-def obstacles(guest: MigratingGuest, storages: Mapping[str, Storage], there: TargetNode) -> Iterator[str]:
-    """Yield why the migration of a guest to the node *there* would fail, a clause each."""
-    if guest.type == "qemu":
-        yield from _devices(guest, there)
+def volume_reasons(
+    guest: MigratingGuest, storages: Mapping[str, Storage], target: TargetNode
+) -> Iterator[Obstacle | Doubt]:
+    """Yield the volumes for which ``qm migrate`` or ``pct migrate`` would refuse the guest."""
     for volume in _volumes(guest.conf):
-        if why := _obstacle(guest, volume, storages, there):
-            yield why
+        if why := _obstacle(guest, volume, storages, target):
+            yield Obstacle(why)
+        elif target.storages is None and volume.name.partition(":")[0] in storages:
+            yield Doubt(target.name, "pvesm status")
 
 
 def cloned_from(conf: GuestConf) -> frozenset[int]:
@@ -101,21 +101,6 @@ def sent_whole(conf: GuestConf, storages: Mapping[str, Storage]) -> Iterator[tup
             continue
         if words.get("media") != "cdrom":
             yield storage.id, bytes_of(words.get("size", "")) or 0
-
-
-def _devices(guest: MigratingGuest, there: TargetNode) -> Iterator[str]:
-    """Yield the hardware that a machine cannot take along. What waits for its next start is none of it yet."""
-    own, mapped = devices(guest.conf.options)
-    yield from own
-    yield from there.unmapped(mapped)
-    if not guest.running:
-        return
-    yield from (
-        f"{key} binds its memory to its processor: shut it down first" for key, _ in guest.conf.options if key in _SEALS
-    )
-    for one in mapped:
-        if not (there.mapped or {}).get((one.kind, one.name)):
-            yield f"{one.key} is a mapped device that does not go live: shut it down first"
 
 
 def _volumes(conf: GuestConf) -> Iterator[_Volume]:

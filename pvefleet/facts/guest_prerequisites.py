@@ -1,0 +1,146 @@
+"""Part of ROOM: the QEMU version, local files and host paths of a node that a guest may depend on."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from parsers.errors import ParseError
+from pvefleet.facts.sources import Source, read_once
+
+Version = tuple[int, int]
+"""The major and minor number of a QEMU or machine version."""
+
+
+@dataclass(frozen=True, slots=True)
+class Qemu:
+    """The installed QEMU version, and the machine version of each running VM for which it could be read."""
+
+    installed: Version
+    running: Mapping[int, Version]
+
+
+@dataclass(frozen=True, slots=True)
+class LocalFiles:
+    """The ISO images and snippets on the non-shared directory storages of a node.
+
+    Attributes:
+        storages: the storages that were listed. Nothing is known about files on other storages.
+        executable: for each volume ID that exists, whether the file is executable.
+    """
+
+    storages: frozenset[str]
+    executable: Mapping[str, bool]
+
+
+# A VM without a pinned machine version runs the latest machine of the binary that started it. After an upgrade that
+# binary is older than the installed one, so each distinct binary is asked once.
+_QEMU = r"""
+installed=$(kvm --version) || exit
+echo "$installed" | sed -n '1s/^/installed /p'
+set -- $(cat /run/qemu-server/*.pid 2>/dev/null)
+[ $# != 0 ] || exit 0
+grep -Hs . /run/qemu-server/*.pid
+cd /proc || exit
+grep -aHszE '(^|,)type=(pc|q35|virt)' $(printf '%s/cmdline ' "$@") | tr '\0' '\n'
+asked=
+stat -L -c '%n %d-%i' $(printf '%s/exe ' "$@") 2>/dev/null | while read -r exe binary; do
+  echo "$exe $binary"
+  case " $asked " in *" $binary "*) continue ;; esac
+  asked="$asked $binary"
+  case $(readlink "$exe") in */qemu-system-*) "./$exe" --version | sed -n "1s/^/binary $binary /p" ;; esac
+done
+"""
+
+# The storage "local" exists even if storage.cfg does not define it.
+_FILES = rf"""
+config=
+[ ! -e /etc/pve/storage.cfg ] || config=$({read_once("/etc/pve/storage.cfg")}) || exit
+printf '%s\n' "$config" | awk '
+  function flush() {{
+    if (id != "" && listed && path != "") print id, path "/" dirs["iso"], path "/" dirs["snippets"]
+    id = path = ""; dirs["iso"] = "template/iso"; dirs["snippets"] = "snippets"
+  }}
+  /^[a-z]+:/ {{ flush(); id = $2; defined[id]; listed = ($1 == "dir:" || $1 == "btrfs:") }}
+  $1 == "path" {{ path = $2 }}
+  ($1 == "shared" || $1 == "disable") && $2 != "0" {{ listed = 0 }}
+  $1 == "content-dirs" {{
+    for (n = split($2, pairs, ","); n; n--) {{ split(pairs[n], pair, "="); dirs[pair[1]] = pair[2] }}
+  }}
+  END {{ flush(); if (!("local" in defined)) {{ id = "local"; path = "/var/lib/vz"; listed = 1; flush() }} }}
+' | while read -r storage iso snippets; do
+  for content in "iso $iso" "snippets $snippets"; do
+    volume="$storage:${{content%% *}}/%f\n" directory=${{content#* }}
+    [ ! -d "$directory" ] || find -L "$directory" -maxdepth 1 -type f \
+      \( -perm /111 -printf "executable $volume" -o -printf "file $volume" \) || exit
+  done
+  echo "storage $storage"
+done
+"""
+
+# The paths are written as in fstab, with octal escapes for spaces.
+_HOST_PATHS = r"""
+cd /etc/pve/nodes || exit
+grep -hsE '^lxc\.mount\.entry *[:=] */' */lxc/*.conf | sed 's/^[^/]*//; s/[[:space:]].*//' | sort -u |
+  while read -r path; do
+    if [ -e "$(printf '%b' "$path")" ]; then state=present; else state=absent; fi
+    printf '%s %s\n' "$state" "$path"
+  done
+"""
+
+QEMU = Source("room-qemu", _QEMU, 8)
+FILES = Source("room-files", _FILES, 8, needs_pmxcfs=True)
+HOST_PATHS = Source("room-host-paths", _HOST_PATHS, 8, needs_pmxcfs=True)
+
+_EMULATOR = r"QEMU (?:PC )?emulator version ([0-9]+)\.([0-9]+)"
+_PINNED = re.compile(r"(?:^|,|type=)(?:pc|pc-i440fx|pc-q35|virt)-([0-9]+)\.([0-9]+)")
+
+
+def pinned_version(machine: str) -> Version | None:
+    """Return the version in a ``machine`` option such as ``pc-q35-9.2+pve1``, or None if it has no version."""
+    match = _PINNED.search(machine)
+    return (int(match[1]), int(match[2])) if match else None
+
+
+def read_qemu(text: str) -> Qemu:
+    """Parse the output of :data:`QEMU`."""
+    installed = re.match(f"installed {_EMULATOR}", text)
+    if installed is None:
+        raise ParseError("room", "expected the QEMU version", excerpt=text[:80])
+    machines = dict(re.findall(r"^([0-9]+)/cmdline:(.*)", text, re.MULTILINE))
+    binaries = dict(re.findall(r"^([0-9]+)/exe (\S+)", text, re.MULTILINE))
+    versions = {
+        binary: (int(major), int(minor))
+        for binary, major, minor in re.findall(rf"^binary (\S+) {_EMULATOR}", text, re.MULTILINE)
+    }
+    running = {
+        int(vmid): version
+        for vmid, pid in re.findall(r"/([0-9]+)\.pid:([0-9]+)$", text, re.MULTILINE)
+        if (version := pinned_version(machines.get(pid, "")) or versions.get(binaries.get(pid, "")))
+    }
+    return Qemu((int(installed[1]), int(installed[2])), running)
+
+
+def read_files(text: str) -> LocalFiles:
+    """Parse the output of :data:`FILES`."""
+    rows = _rows(text, ("storage", "file", "executable"))
+    return LocalFiles(
+        storages=frozenset(name for kind, name in rows if kind == "storage"),
+        executable={name: kind == "executable" for kind, name in rows if kind != "storage"},
+    )
+
+
+def read_host_paths(text: str) -> Mapping[str, bool]:
+    """Parse the output of :data:`HOST_PATHS`: for each source of an ``lxc.mount.entry``, whether it exists."""
+    return {path: state == "present" for state, path in _rows(text, ("present", "absent"))}
+
+
+def _rows(text: str, labels: tuple[str, ...]) -> list[tuple[str, str]]:
+    rows = []
+    for line in text.splitlines():
+        label, _, name = line.partition(" ")
+        if label not in labels or not name:
+            raise ParseError("room", f"expected {' or '.join(labels)} and a name", excerpt=line[:80])
+        rows.append((label, name))
+    return rows

@@ -1,0 +1,281 @@
+"""Can this guest start on that node, and can it migrate there?
+
+Failover, migration, drain, HA rules, forecasts and the drill all ask here. Free memory and pool space are not part of
+the answer: they depend on the other guests of a plan, and :class:`TargetNode` keeps that account.
+
+The facts hold GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM. A source that was not read is a doubt, never an
+obstacle.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+
+from parsers.guest_conf import GuestConf
+from parsers.replication_cfg import ReplicationJob
+from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.status import GuestState
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_prerequisites import Version, pinned_version
+from pvefleet.guests.fit import Doubt, Fit, Need, Obstacle
+from pvefleet.guests.guest_inventory import Guest, guest_inventory
+from pvefleet.guests.guest_needs import Mapped, NeededFile, Needs, devices, needs
+from pvefleet.guests.migration_volumes import MigratingGuest, cloned_from, volume_reasons
+from pvefleet.guests.replication_cover import words_of
+from pvefleet.guests.replication_jobs import copies_to
+from pvefleet.guests.snapshot_disks import view
+from pvefleet.guests.target_node import TargetNode, target_node
+
+_Reasons = Iterator[Obstacle | Doubt]
+
+_HOST_CPU_TYPES = frozenset({"host", "max"})
+_MEMORY_ENCRYPTION = frozenset({"amd-sev", "intel-tdx"})
+_CLIPBOARD_MIGRATES_SINCE = (10, 1)
+_HARDWARE = "the memory, CPUs and bridges"
+_QEMU_VERSION = "the QEMU version"
+
+
+def can_start(guest: Needs, node: TargetNode) -> Fit:
+    """Check that *node* has everything that the guest needs to start, apart from its local disks."""
+    # Thousands of guests have the same few requirements.
+    key = (
+        *(guest.storages, guest.bridges, guest.cpus, guest.flags, guest.machine),
+        *(guest.devices, guest.mapped, guest.files, guest.host_paths),
+    )
+    if key not in node.fits:
+        node.fits[key] = Fit.of(_start_reasons(guest, node))
+    return node.fits[key]
+
+
+def can_recover(facts: ClusterFacts, guest: Guest, node: str, *, starts: bool = True) -> Fit:
+    """Check that the guest starts on *node* after its own node has failed. Its local disks need a replication job.
+
+    A guest that stays off (*starts* is false) needs nothing until somebody starts it.
+    """
+    if not starts:
+        return Fit()
+    wanted = needs_of(facts, guest)
+    if isinstance(wanted, Doubt):
+        return Fit(doubts=(wanted,))
+    reasons: list[Obstacle | Doubt] = [Obstacle(why) for why in wanted.bound]
+    job = _index(facts).jobs.get((guest.vmid, node))
+    if wanted.disks and view(facts).file is None:
+        reasons.append(Doubt(node, "replication.cfg", essential=True))
+    elif wanted.disks and (job is None or job.remove_job):
+        reasons.append(Obstacle(f"{node} has no copy of its disks"))
+    return Fit.of((*reasons, *can_start(wanted, _node(facts, node)).reasons))
+
+
+def can_migrate(
+    facts: ClusterFacts, guest: Guest, node: str, *, live: bool = True, by_ha: bool = False, runs: bool = False
+) -> Fit:
+    """Check that Proxmox VE migrates the guest to *node*, and that a running guest also runs there.
+
+    Args:
+        live: a running VM moves without a stop. Otherwise it is shut down and started again.
+        by_ha: HA migrates the guest, which it does with ``--force``.
+        runs: treat the guest as running even if it is stopped now, because HA is about to start it.
+    """
+    wanted, replication = needs_of(facts, guest), view(facts)
+    if isinstance(wanted, Doubt):
+        return Fit(doubts=(wanted,))
+    if (wanted.disks or wanted.bound) and replication.file is None:
+        return Fit(doubts=(Doubt(node, "replication.cfg", essential=True),))
+    running = runs or guest.state is GuestState.RUNNING
+    migrating, target = migrating_guest(facts, guest, node, live=live and running), _node(facts, node)
+    reasons: list[Obstacle | Doubt] = []
+    if guest.type == "qemu":
+        reasons += _device_reasons(migrating, target, by_ha=by_ha)
+    reasons += volume_reasons(migrating, replication.storages or {}, target)
+    if guest.type == "qemu" and migrating.running:
+        # The devices of the running VM count, not its pending ones, and its cloud-init image is not generated again.
+        reasons += _node_reasons(wanted, target)
+        reasons += _file_reasons((file for file in wanted.files if file.key == "hookscript"), target)
+        reasons += _live_reasons(migrating, _node(facts, guest.node), target)
+    elif running:
+        reasons += can_start(wanted, target).reasons
+    else:
+        reasons += _node_reasons(wanted, target)
+    return Fit.of(reasons)
+
+
+def migrating_guest(facts: ClusterFacts, guest: Guest, node: str, *, live: bool) -> MigratingGuest:
+    """Return a guest whose configuration was read, with its replication job to *node* and its linked clones."""
+    assert guest.conf is not None
+    index = _index(facts)
+    job = index.jobs.get((guest.vmid, node))
+    clones = index.clones.get((guest.vmid, guest.node), ()) if guest.conf.get("template") else ()
+    return MigratingGuest(guest.vmid, guest.type, guest.conf, live, job.id if job else "", tuple(clones))
+
+
+def needs_of(facts: ClusterFacts, guest: Guest) -> Needs | Doubt:
+    """Return what the guest needs, or the source without which that is unknown."""
+    storages = view(facts).storages
+    if guest.conf is None:
+        problem = f" ({guest.problem})" if guest.problem else ""
+        return Doubt(guest.node, f"the configuration of guest {guest.vmid}{problem}", essential=True)
+    if storages is None:
+        return Doubt(guest.node, "storage.cfg", essential=True)
+    known = _index(facts).needs
+    # A drain also asks about a guest as it will be once its ISO images are ejected.
+    if guest.vmid not in known or known[guest.vmid][0] is not guest.conf:
+        known[guest.vmid] = guest.conf, needs(guest.vmid, guest.type, guest.conf, storages)
+    return known[guest.vmid][1]
+
+
+@dataclass(frozen=True, slots=True)
+class _Index:
+    """Lookups that keep each answer independent of the number of guests.
+
+    Attributes:
+        jobs: the replication jobs by guest ID and target node.
+        clones: the linked clones by template ID and node.
+    """
+
+    jobs: Mapping[tuple[int, str], ReplicationJob]
+    clones: Mapping[tuple[int, str], list[int]]
+    nodes: dict[str, TargetNode] = field(default_factory=dict)
+    needs: dict[int, tuple[GuestConf, Needs]] = field(default_factory=dict)
+
+
+@cached_per_facts
+def _index(facts: ClusterFacts) -> _Index:
+    replication = view(facts)
+    clones: dict[tuple[int, str], list[int]] = defaultdict(list)
+    guests = guest_inventory(facts).guests
+    template_nodes = {guest.node for guest in guests if guest.conf and guest.conf.get("template")}
+    for guest in guests:
+        if guest.conf and guest.node in template_nodes:
+            for template in cloned_from(guest.conf) - {guest.vmid}:
+                clones[template, guest.node].append(guest.vmid)
+    return _Index({(job.guest, copies_to(replication, job)): job for job in replication.jobs}, clones)
+
+
+def _node(facts: ClusterFacts, name: str) -> TargetNode:
+    nodes = _index(facts).nodes
+    if name not in nodes:
+        nodes[name] = target_node(facts, name)
+    return nodes[name]
+
+
+def _start_reasons(guest: Needs, node: TargetNode) -> _Reasons:
+    yield from (Obstacle(why, Need.DEVICE) for why in guest.devices)
+    yield from _mapping_reasons(guest.mapped, node)
+    yield from _node_reasons(guest, node)
+    if guest.machine is not None:
+        yield from _machine_reasons(guest.machine, node)
+    yield from _file_reasons(guest.files, node)
+    for path in guest.host_paths:
+        exists = (node.host_paths or {}).get(path)
+        if exists is None:
+            yield Doubt(node.name, "the sources of lxc.mount.entry", Need.FILE)
+        elif not exists:
+            yield Obstacle(f"lxc.mount.entry needs {path}, which does not exist on {node.name}", Need.FILE)
+
+
+def _node_reasons(guest: Needs, node: TargetNode) -> _Reasons:
+    """Check storages, bridges and CPUs."""
+    if node.storages is None and guest.storages:
+        yield Doubt(node.name, "pvesm status")
+    elif node.storages is not None and (inactive := guest.storages - node.storages):
+        yield Obstacle(f"storage {_names(inactive)} is not active on {node.name}")
+    if node.machinery is None:
+        yield Doubt(node.name, _HARDWARE)
+        return
+    if missing := guest.bridges - node.machinery.bridges:
+        yield Obstacle(f"{node.name} has no bridge {_names(missing)}")
+    if guest.cpus > node.machinery.cpus:
+        yield Obstacle(f"the VM has {guest.cpus} vCPUs, but {node.name} has only {node.machinery.cpus} CPUs")
+    if lacking := guest.flags - node.machinery.flags:
+        yield Obstacle(f"the CPUs of {node.name} lack {_names(lacking)}")
+
+
+def _mapping_reasons(mapped: Iterable[Mapped], node: TargetNode) -> _Reasons:
+    for device in mapped:
+        if node.mapped is None:
+            yield Doubt(node.name, "/etc/pve/mapping", Need.DEVICE)
+        elif (device.kind, device.name) not in node.mapped:
+            why = f"{device.key} is the mapped device {device.name}, which {node.name} does not have"
+            yield Obstacle(why, Need.DEVICE)
+
+
+def _file_reasons(files: Iterable[NeededFile], node: TargetNode) -> _Reasons:
+    """Check ISO images and snippets. A file on shared storage is on every node where that storage is active."""
+    for file in files:
+        need = Need.MEDIUM if file.is_medium else Need.FILE
+        needed = f"{file.key} needs {file.volume}"
+        if node.storages is not None and file.storage not in node.storages:
+            yield Obstacle(f"{needed}, but storage {file.storage} is not active on {node.name}", need)
+        elif file.shared:
+            if node.storages is None:
+                yield Doubt(node.name, "pvesm status", need)
+        elif node.files is None or file.storage not in node.files.storages:
+            yield Doubt(node.name, f"the files of storage {file.storage}", need)
+        elif file.volume not in node.files.executable:
+            yield Obstacle(f"{needed}, which does not exist on {node.name}", need)
+        elif file.key == "hookscript" and not node.files.executable[file.volume]:
+            yield Obstacle(f"{needed}, which is not executable on {node.name}", need)
+
+
+def _machine_reasons(machine: Version, node: TargetNode) -> _Reasons:
+    if node.qemu is None:
+        yield Doubt(node.name, _QEMU_VERSION)
+    elif node.qemu.installed < machine:
+        installed = _dotted(node.qemu.installed)
+        yield Obstacle(f"QEMU {installed} on {node.name} is too old for machine version {_dotted(machine)}")
+
+
+def _device_reasons(vm: MigratingGuest, target: TargetNode, *, by_ha: bool) -> _Reasons:
+    """Check the devices for which ``qm migrate`` refuses a VM. Pending devices do not count."""
+    own, mapped = devices(vm.conf.options)
+    yield from (Obstacle(why, Need.DEVICE) for why in own)
+    yield from _mapping_reasons(mapped, target)
+    if vm.conf.get("ivshmem") and (vm.running or not by_ha):
+        yield Obstacle("ivshmem is shared memory of its own node, which does not migrate", Need.DEVICE)
+    if not vm.running:
+        return
+    for key, _ in vm.conf.options:
+        if key in _MEMORY_ENCRYPTION:
+            yield Obstacle(f"{key} binds its memory to its processor: shut it down first")
+    for device in mapped:
+        if target.mapped is not None and target.mapped.get((device.kind, device.name)) is False:
+            yield Obstacle(f"{device.key} is a mapped device that does not go live: shut it down first", Need.DEVICE)
+
+
+def _live_reasons(vm: MigratingGuest, source: TargetNode, target: TargetNode) -> _Reasons:
+    """Check that the target can continue the running VM with the same CPU and machine version."""
+    cpu = words_of(vm.conf.get("cpu") or "")[0].removeprefix("cputype=")
+    if cpu in _HOST_CPU_TYPES and source.machinery is None:
+        yield Doubt(source.name, _HARDWARE)
+    elif cpu in _HOST_CPU_TYPES and source.machinery and target.machinery:
+        here, there = source.machinery.model, target.machinery.model
+        if here and there and here != there:
+            yield Obstacle(f"cpu: {cpu}, and {target.name} has another processor: {there}, not {here}")
+    machine = (source.qemu.running.get(vm.vmid) if source.qemu else None) or pinned_version(
+        vm.conf.get("machine") or ""
+    )
+    # The machine version of a running VM is never newer than the QEMU on its node.
+    at_most = machine or (source.qemu.installed if source.qemu else None)
+    unread = Doubt(source.name, "the machine version of running VMs")
+    if machine is not None:
+        yield from _machine_reasons(machine, target)
+    elif target.qemu is None:
+        yield Doubt(target.name, _QEMU_VERSION)
+    elif at_most is None or target.qemu.installed < at_most:
+        yield unread
+    if words_of(f",{vm.conf.get('vga') or ''}")[1].get("clipboard") == "vnc":
+        if at_most is not None and at_most < _CLIPBOARD_MIGRATES_SINCE:
+            since = _dotted(_CLIPBOARD_MIGRATES_SINCE)
+            yield Obstacle(f"a VM with clipboard=vnc cannot live-migrate before machine version {since}")
+        elif machine is None:
+            yield unread
+
+
+def _dotted(version: Version) -> str:
+    return f"{version[0]}.{version[1]}"
+
+
+def _names(names: Iterable[str]) -> str:
+    return ", ".join(sorted(names))

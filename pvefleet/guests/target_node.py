@@ -1,0 +1,115 @@
+"""A node as a target for guests: what it offers, and how much memory and pool space a plan leaves on it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_prerequisites import LocalFiles, Qemu
+from pvefleet.facts.room import Machinery
+from pvefleet.guests.fit import Fit
+from pvefleet.guests.guest_needs import Needs
+from pvefleet.guests.replica_tail import Pool, pool_of
+
+_LEAST_RESERVE = 2**30
+_RESERVE = 0.05
+"""So much of its memory, and of its pool, a node keeps for itself."""
+_GROWTH = 0.05
+"""So much of a disk's size its guest may write before anybody has looked after the pool."""
+_GIB = 2**30
+
+
+@dataclass(slots=True)
+class TargetNode:
+    """A node that could take guests. None stands for what was not read.
+
+    Attributes:
+        mapped: the mappings that have a device there, by kind and name, and whether it goes along with a machine that
+            runs.
+        host_paths: for each source of a raw ``lxc.mount.entry`` in the cluster, whether it exists on the node.
+        memory: what is left for guests, in bytes.
+        space: what is left in each of its pools, in bytes.
+        left: the guests whose replication to it is off: what it has of them may be newer than any copy.
+        asked: may guests go there? Of another one it is only said what it has.
+        replicas: the guests that have a replication job to the node.
+        fits: the answers that :func:`pvefleet.guests.node_fit.can_start` has given for the node.
+    """
+
+    name: str
+    pool: Pool | None
+    machinery: Machinery | None
+    storages: frozenset[str] | None
+    mapped: Mapping[tuple[str, str], bool] | None = None
+    qemu: Qemu | None = None
+    files: LocalFiles | None = None
+    host_paths: Mapping[str, bool] | None = None
+    memory: float = 0.0
+    space: dict[str, float] = field(default_factory=dict)
+    guests: int = 0
+    left: frozenset[int] = frozenset()
+    asked: bool = True
+    replicas: frozenset[int] = frozenset()
+    fits: dict[tuple[object, ...], Fit] = field(init=False, default_factory=dict)
+
+    def __post_init__(self) -> None:
+        """Keep a reserve."""
+        if self.machinery is not None:
+            self.memory = self.machinery.free - max(_LEAST_RESERVE, _RESERVE * self.machinery.memory)
+        for name, top in (self.pool.datasets if self.pool else {}).items():
+            if "/" not in name:
+                self.space[name] = top.available - _RESERVE * (top.used + top.available)
+
+    def crowded(self, guest: Needs, *, start: bool, source: Pool | None = None) -> str:
+        """Return why there is no room for the guest; empty where there is, and where the capacity was not read.
+
+        Disks that are not here yet are sent whole from the pool *source*; None: none are.
+        """
+        if start and self.machinery is not None and guest.memory > self.memory:
+            return f"{max(0.0, self.memory) / _GIB:.1f} GiB of memory left, of {guest.memory / _GIB:.1f}"
+        for pool, bytes_ in self._taken(guest, source).items():
+            left = self.space.get(pool, 0.0)
+            if self.pool is not None and bytes_ > left:
+                return f"{pool} has {max(0.0, left) / _GIB:.1f} GiB left, of {bytes_ / _GIB:.1f}"
+        return ""
+
+    def take(self, guest: Needs, *, start: bool, source: Pool | None = None) -> None:
+        """Count the guest in; takes what :meth:`crowded` does."""
+        self.guests += 1
+        if start:
+            self.memory -= guest.memory
+        for pool, bytes_ in self._taken(guest, source).items():
+            self.space[pool] = self.space.get(pool, 0.0) - bytes_
+
+    def _taken(self, guest: Needs, source: Pool | None) -> dict[str, float]:
+        """Return the room that the guest takes, by pool: its copy grows, and a disk without one comes whole."""
+        taken: dict[str, float] = {}
+        for disk in guest.disks:
+            found, whole = self.pool.datasets.get(disk.dataset) if self.pool else None, 0
+            if found is None and source is not None and (found := source.datasets.get(disk.dataset)) is not None:
+                whole = found.used
+            if found is not None:
+                pool = disk.dataset.partition("/")[0]
+                taken[pool] = taken.get(pool, 0.0) + whole + _GROWTH * (found.volsize or found.referenced)
+        return taken
+
+
+def target_node(facts: ClusterFacts, name: str) -> TargetNode:
+    """Return the node *name* with all the capacity that it has now."""
+    node = next((node for node in facts.seen if node.name == name), None)
+    if node is None or node.room is None:
+        return TargetNode(name, pool_of(facts, name), None, None)
+    room = node.room
+    storages, mappings = room.storages.value, room.mappings.value
+    return TargetNode(
+        name=name,
+        pool=pool_of(facts, name),
+        machinery=room.machinery.value,
+        storages=None if storages is None else frozenset(row.name for row in storages if row.status == "active"),
+        mapped=None
+        if mappings is None
+        else {(mapping.kind, mapping.name): mapping.live for mapping in mappings if node.pve_name in mapping.nodes},
+        qemu=room.qemu.value,
+        files=room.files.value,
+        host_paths=room.host_paths.value,
+    )
