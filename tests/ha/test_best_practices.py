@@ -177,12 +177,12 @@ def test_ha_status_says_it_too() -> None:
 def test_ha_status_asks_for_it_and_an_older_recording_does_without(tmp_path: Path) -> None:
     world = cluster()
     world.guest(200, THICK)
-    for name, sections in (("new", SECTIONS), ("old", (Section.HA,))):
+    for name, sections in (("new", (*SECTIONS, Section.REPLICATION_CONFIG)), ("old", (Section.HA,))):
         recording.save(world.look(*sections, Section.HA_HISTORY), tmp_path / name)
     new, old = (ha_status(replayed(Environment({}, interactive=False), tmp_path / name)) for name in ("new", "old"))
 
     assert [one.code for one in new.findings] == ["HAV-W-0034"]
-    assert old.findings == ()
+    assert [finding.code for finding in old.findings] == ["OUT-W-0003"]
 
 
 def without_nas(world: Cluster) -> None:
