@@ -39,7 +39,7 @@ def read(text: str, *, name: str, language: str, file: str) -> Runbook:
     body = "\n" * text.count("\n", 0, front.end()) + text[front.end() :]
     # Only the block structure is needed. Parsing inline markup can recurse without bound.
     tokens = MarkdownIt("commonmark").disable("inline").parse(body)
-    if deep := next((token for token in tokens if token.map and token.level >= _MAX_NESTING), None):
+    if deep := next((token for token in tokens if token.nesting > 0 and token.level >= _MAX_NESTING), None):
         raise RunbookError(file, (deep.map or [0])[0] + 1, "lists or quotations are nested too deeply")
     blocks = SyntaxTreeNode(tokens).children
     headings = [at for at, block in enumerate(blocks) if block.tag in ("h1", "h2")]

@@ -38,6 +38,7 @@ class ParameterKind(StrEnum):
     JOB = "job"
     NUMBER = "number"
     TEXT = "text"
+    NETWORK_STORAGE = "network-storage"
 
 
 @dataclass(frozen=True, slots=True)

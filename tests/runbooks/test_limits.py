@@ -94,6 +94,12 @@ def test_deeply_nested_markdown_is_refused_and_not_dropped() -> None:
         written("## a\n" + "> " * 30 + "- before: quorum(nodes)\n")
 
 
+def test_nine_levels_of_lists_are_read() -> None:
+    (step,) = written("## a\n" + "".join(f"{'  ' * level}- Item\n" for level in range(9))).steps
+
+    assert len(step.prose) == 9
+
+
 def test_bad_runbooks_do_not_hide_the_other_runbooks(tmp_path: Path) -> None:
     directory = tmp_path / "runbooks"
     directory.mkdir()
