@@ -98,6 +98,13 @@ def _can_exist(volume: storage.Volume) -> bool:
     return volume.storage.is_zfs or volume.storage.has_files
 
 
+def require_hookscript(options: Options) -> None:
+    """Fail as a start does when the guest's hookscript is missing on this node."""
+    script = options.get("hookscript")
+    if script and not storage.volume(script).path.exists():
+        raise CommandError(f"hookscript error on pre-start: script '{script}' does not exist")
+
+
 def activate(kind: Kind, options: Options) -> None:
     """Have every volume of a guest at hand, as a start does first.
 
@@ -150,6 +157,7 @@ def start(kind: Kind) -> Command:
                 refuse_locked(kind, config)
             if guests.pid(kind, number):
                 raise CommandError(f"{kind.word} {number} already running")
+            require_hookscript(config)
             activate(kind, config)
             task.work()
             guests.start(kind, number, config)
@@ -162,7 +170,7 @@ def start(kind: Kind) -> Command:
 def stop(kind: Kind, action: str) -> Command:
     """`stop` and `shutdown`."""
 
-    def command(words: list[str], _options: Options) -> int:
+    def command(words: list[str], options: Options) -> int:
         number = vmid(words, f"{program(kind)} {action} <vmid> [OPTIONS]")
         if number not in guests.local(kind):
             lost = f"unable to find configuration file for VM {number} on node '{node_name()}'"
@@ -171,12 +179,22 @@ def stop(kind: Kind, action: str) -> Command:
             raise CommandError(f"CT {number} not running")
 
         def body(task: Task) -> None:
-            task.work()
-            guests.stop(kind, number)
+            if action == "shutdown":
+                timeout = _shutdown_timeout(kind, load(kind, number), options)
+                guests.shut_down(kind, number, timeout, force=options.get("forceStop") == "1")
+            else:
+                task.work()
+                guests.stop(kind, number)
 
         return task(kind, action, number, body)
 
     return command
+
+
+def _shutdown_timeout(kind: Kind, config: Options, options: Options) -> int:
+    """`--timeout` overrides `down=`, which only `qm` reads."""
+    down = re.search(r"down=([1-9]\d*)", config.get("startup", "")) if kind is QEMU else None
+    return int(options.get("timeout") or (down[1] if down else 60))
 
 
 def destroy(kind: Kind) -> Command:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import os
 import re
 import signal
+import sys
 import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from . import client
+from . import client, durations
 from .cfs import CommandError, read_once
 from .layout import ETC_PVE, LIB, node_name
 from .process import PATH
@@ -172,3 +173,22 @@ def stop(kind: Kind, vmid: int, seconds: float = 10.0) -> None:
             end += seconds
         time.sleep(0.02)
     (PIDS[kind.name] / f"{vmid}.pid").unlink(missing_ok=True)
+
+
+def shut_down(kind: Kind, vmid: int, timeout: float, *, force: bool, scale: float = 1.0) -> None:
+    """Ask a guest to shut down, and wait for at most `timeout` seconds.
+
+    The guest needs the `qmshutdown` or `vzshutdown` duration of this node. The real waiting time is multiplied by
+    `scale`.
+
+    Raises:
+        CommandError: the guest is still running after the timeout, and `force` is not set.
+    """
+    needed = durations.seconds("qmshutdown" if kind is QEMU else "vzshutdown") if pid(kind, vmid) else 0.0
+    time.sleep(min(needed, timeout) * scale)
+    if needed > timeout:
+        if not force:
+            raise CommandError("VM quit/powerdown failed - got timeout" if kind is QEMU else "container did not stop")
+        if kind is QEMU:
+            print("VM still running - terminating now with SIGTERM", file=sys.stderr, flush=True)
+    stop(kind, vmid)

@@ -1,10 +1,10 @@
-"""`pct`: list, status, create, migrate, and what `qm` has too."""
+"""`pct`: list, status, create, set, migrate, and what `qm` has too."""
 
 from __future__ import annotations
 
 import re
 
-from . import arguments, cfs, guest_cli, guests
+from . import arguments, cfs, guest_cli, guest_config, guests
 from .cfs import CommandError
 from .guests import LXC
 from .layout import ETC_PVE
@@ -55,6 +55,15 @@ def _create(words: list[str], options: dict[str, str]) -> int:
     return 0
 
 
+def _set(words: list[str], options: dict[str, str]) -> int:
+    vmid = guest_cli.vmid(words, "pct set <vmid> [OPTIONS]")
+    guest_cli.refuse_locked(LXC, guest_cli.load(LXC, vmid))
+    whole = guest_config.load(LXC, vmid)
+    whole.options.update(options)
+    guest_config.save(LXC, vmid, whole)
+    return 0
+
+
 def _restore(words: list[str], options: dict[str, str]) -> int:
     from .vzdump import restore
 
@@ -68,6 +77,7 @@ _COMMANDS = guest_cli.common(LXC) | {
     "status": _status,
     "create": _create,
     "restore": _restore,
+    "set": _set,
 }
 
 

@@ -10,6 +10,7 @@ from .cfs import CommandError
 from .guest_cli import program
 from .guests import LXC, QEMU
 from .ha.files import Files
+from .ha.requests import is_managed
 
 _QUORUM_SECONDS = 300.0
 _ON = ("1", "on", "yes", "true")
@@ -22,13 +23,13 @@ def main(_argv: list[str]) -> int:
         if time.monotonic() > end:
             return 1
         time.sleep(0.5)
-    managed = Files().resources()
+    files = Files()
     found = []
     for kind in (QEMU, LXC):
         for vmid in guests.local(kind):
             options = guests.read(kind, vmid)
             sid = f"{'vm' if kind is QEMU else 'ct'}:{vmid}"
-            if options.get("onboot", "0") in _ON and sid not in managed:
+            if options.get("onboot", "0") in _ON and not is_managed(files, sid):
                 order = dict(part.partition("=")[::2] for part in options.get("startup", "").split(","))
                 found.append((int(order.get("order") or 1 << 30), vmid, program(kind)))
     for _, vmid, name in sorted(found):

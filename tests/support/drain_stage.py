@@ -6,8 +6,10 @@ import re
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from lab.pve.ceph import Ceph
+from lab.pve.ha import section
 from pvefleet.core.errors import UnreachableReason
 from tests.support import failover_stage
 from tests.support.failover_stage import FailoverStage
@@ -21,6 +23,16 @@ ROUND = 10.0
 _MOVING = "task guest-{}\nunit active\nsaid\n"
 BOOT = 60.0
 """Seconds for which a node is away that reboots."""
+HA_SHUTDOWN_TIMEOUT = 60.0
+"""Seconds after which HA kills a VM that is shutting down."""
+_SHUTDOWN_TIMES_OUT = """\
+slow="$STAGE_NODE/../../slow-$2"
+if [ "$1 $3 $5" = "shutdown --timeout " ] && [ -e "$slow" ] && [ "$(cat "$slow")" -gt "$4" ]; then
+  echo "${0##*/} $*" >>"$STAGE_ASKED"
+  echo "VM quit/powerdown failed - got timeout" >&2
+  exit 255
+fi
+"""
 
 
 class DrainWorld(FailoverWorld):
@@ -87,6 +99,9 @@ class DrainStage(FailoverStage):
         stays_down: nodes that do not come back from a reboot.
         down_with: guests that ran when their node went down, with it.
         leaving: guests on their way, each with the node where its task runs.
+        shutdown_seconds: how long guests need to shut down; see :meth:`shuts_down_in`.
+        killed: guests that were stopped by force.
+        ha_migration_seconds: how long HA shows a guest as migrating before the guest arrives.
     """
 
     dead: set[str] = field(default_factory=set)
@@ -94,6 +109,9 @@ class DrainStage(FailoverStage):
     stays_down: set[str] = field(default_factory=set)
     down_with: list[tuple[str, int]] = field(default_factory=list)
     leaving: dict[int, str] = field(default_factory=dict)
+    shutdown_seconds: dict[int, int] = field(default_factory=dict)
+    killed: list[int] = field(default_factory=list)
+    ha_migration_seconds: float = 0.0
 
     def __post_init__(self) -> None:
         """Write what reboots a node."""
@@ -103,6 +121,73 @@ class DrainStage(FailoverStage):
             shim = self.root / "shims" / name
             shim.write_text(f'#!/bin/sh\necho "{name} $*" >>"$STAGE_ASKED"\n')
             shim.chmod(0o755)
+        for name in ("qm", "pct"):
+            shim = self.root / "shims" / name
+            shim.write_text(shim.read_text().replace("\n", f"\n{_SHUTDOWN_TIMES_OUT}", 1))
+
+    def shuts_down_in(self, vmid: int, seconds: int) -> None:
+        """Make a guest slow to shut down. A shorter timeout fails, or kills the guest if force is used."""
+        self.shutdown_seconds[vmid] = seconds
+        (self.root / f"slow-{vmid}").write_text(f"{seconds}\n")
+
+    def statuses(self, vmid: int) -> dict[int, str]:
+        """Return the VMs or the containers of the node that owns the guest, whichever include the guest."""
+        node, kind = next((node, kind) for node, kind, number in self.cluster.shared.confs if number == vmid)
+        return self.world[node].vms if kind == "qemu" else self.world[node].containers
+
+    def shut_down(self, vmid: int, timeout: float, *, force: bool) -> float:
+        """Begin a guest's shutdown, and return the seconds until the guest is off."""
+        seconds: float = self.shutdown_seconds.get(vmid, 0) if self.statuses(vmid)[vmid] == "running" else 0
+        if force and seconds > timeout:
+            self.killed.append(vmid)
+            seconds = timeout
+        if seconds:
+            self.later(seconds, lambda: self.statuses(vmid).update({vmid: "stopped"}))
+        else:
+            self.statuses(vmid)[vmid] = "stopped"
+        return seconds
+
+    def can_start(self, vmid: int) -> bool:
+        """Return False for a guest that was passed to :meth:`fails`."""
+        failing = self.root / "fails"
+        return not failing.exists() or str(vmid) not in failing.read_text().split()
+
+    def ha_options(self, sid: str) -> dict[str, str]:
+        """Return the options of an HA resource; empty if it is not configured."""
+        resources = section.parse(self.cluster.ha.resources).values()
+        return next(
+            ({"state": "started", **found.options} for found in resources if f"{found.type}:{found.id}" == sid), {}
+        )
+
+    def is_managed(self, sid: str) -> bool:
+        """Return whether qm, pct and the node's autostart leave the guest to HA."""
+        ignores_all = self.manager.get("disarm", {}).get("mode") == "ignore"
+        return not ignores_all and self.ha_options(sid).get("state", "ignored") != "ignored"
+
+    def _fails_back(self, sid: str) -> bool:
+        options = self.ha_options(sid)
+        group = section.parse(self.cluster.ha.groups or "").get(options.get("group", ""))
+        return options.get("failback") != "0" and not (group and group.options.get("nofailback") == "1")
+
+    def apply_ha_state(self, sid: str, timeout: float = HA_SHUTDOWN_TIMEOUT) -> None:
+        """Let HA bring a guest into its requested state. HA kills a VM after the timeout, but never a container."""
+        vmid, services = int(sid[3:]), self.manager["service_status"]
+        requested = self.ha_options(sid).get("state", "ignored")
+        if requested == "ignored":
+            services.pop(sid, None)
+            return
+        service: Any = services.setdefault(sid, {"node": self.places[vmid], "uid": f"uid{vmid}"})
+        if requested == "started":
+            runs = self.statuses(vmid)[vmid] == "running" or self.can_start(vmid)
+            service |= {"state": "started" if runs else "error", "running": int(runs)}
+            self.statuses(vmid)[vmid] = "running" if runs else "stopped"
+            return
+        seconds = self.shut_down(vmid, timeout, force=sid.startswith("vm:"))
+        service |= {"state": "request_stop" if seconds else "stopped", "running": 0}
+        if seconds:
+            self.later(
+                min(seconds, timeout), partial(service.update, state="error" if seconds > timeout else "stopped")
+            )
 
     @property
     def manager(self) -> dict[str, dict[str, object]]:
@@ -175,7 +260,7 @@ class DrainStage(FailoverStage):
 
     def _bring_back(self, node: str) -> None:
         for sid, one in self._services():
-            if one.get("maintenance_node") == node:
+            if one.get("maintenance_node") == node and one["state"] == "started" and self._fails_back(sid):
                 self._go(sid, one, node)
 
     def _services(self) -> list[tuple[str, dict[str, object]]]:
@@ -185,12 +270,27 @@ class DrainStage(FailoverStage):
         """HA moves a guest by itself."""
         self._go(sid, self.manager["service_status"][sid], target)  # type: ignore[index]
 
-    def _go(self, sid: str, one: dict[str, object], target: str, *, home: str = "") -> None:
-        self.place(int(sid[3:]), str(one["node"]), target)
-        one["node"] = target
-        one.pop("maintenance_node", None)
-        one |= {"maintenance_node": home} if home else {}
+    def _go(self, sid: str, service: dict[str, object], target: str, *, home: str = "") -> None:
+        service.pop("maintenance_node", None)
+        service |= {"maintenance_node": home} if home else {}
         self.cluster.armed.add(target)
+        if self.ha_migration_seconds:
+            service |= {"state": "migrate", "target": target}
+            self.later(self.ha_migration_seconds, partial(self._arrive, sid, service, target))
+        else:
+            self._arrive(sid, service, target)
+
+    def _arrive(self, sid: str, service: dict[str, object], target: str) -> None:
+        """A container restarts on its new node. If that fails, HA forgets the maintenance node and ends in error."""
+        vmid = int(sid[3:])
+        self.place(vmid, str(service["node"]), target)
+        service["node"] = target
+        if service.pop("target", None):
+            service["state"] = "started"
+        if sid.startswith("ct:") and not self.can_start(vmid):
+            self.statuses(vmid)[vmid] = "stopped"
+            service.pop("maintenance_node", None)
+            service |= {"state": "error", "running": 0, "failed_nodes": [target]}
 
     def goes_down(self, node: str, *, again: bool) -> None:
         """A node shuts down, and boots again where that was asked for."""
@@ -222,33 +322,35 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
         stage.later(ROUND, partial(stage.maintain, argv[4], begins=argv[3] == "enable"))
     elif argv[0] == "ha-manager":
         stage.cluster.obey(argv)
-        stage.later(ROUND, partial(_obeyed, stage, argv[2]))
+        stage.later(ROUND, partial(stage.apply_ha_state, argv[2]))
     elif argv[0] == "ceph":
         stage.cluster.asks_ceph(name, argv[1:])  # type: ignore[attr-defined]
     elif argv[0] == "systemd-run":
         stage.later(3.0, partial(stage.goes_down, name, again=argv[-1] == "reboot"))
     elif argv[0] in ("qm", "pct") and argv[1] == "migrate":
         stage.migrate(int(argv[2]), name, argv[3])
-    elif argv[0] in ("qm", "pct") and argv[1] in ("shutdown", "start"):
+    elif argv[0] in ("qm", "pct") and argv[1] == "shutdown":
+        _shutdown(stage, argv)
+    elif argv[0] in ("qm", "pct") and argv[1] == "start":
         guests = stage.world[name].vms if argv[0] == "qm" else stage.world[name].containers
-        guests[int(argv[2])] = "running" if argv[1] == "start" else "stopped"
-    elif argv[:2] == ["qm", "set"]:
-        path = stage.pve / "nodes" / name / "qemu-server" / f"{argv[2]}.conf"
-        drive = argv[3].removeprefix("--")
-        path.write_text(re.sub(rf"^{drive}: .*$", f"{drive}: {argv[4]}", path.read_text(), flags=re.MULTILINE))
+        guests[int(argv[2])] = "running"
+    elif argv[0] in ("qm", "pct") and argv[1] == "set":
+        path = stage.pve / "nodes" / name / ("qemu-server" if argv[0] == "qm" else "lxc") / f"{argv[2]}.conf"
+        key = argv[3].removeprefix("--")
+        path.write_text(re.sub(rf"^{key}: .*$", f"{key}: {argv[4]}", path.read_text(), flags=re.MULTILINE))
     else:
         failover_stage.does(stage, name, argv)
 
 
-def _obeyed(stage: DrainStage, sid: str) -> None:
-    """A guest is off, or runs, as HA was told."""
-    one = next(service for name, service in stage._services() if name == sid)
-    section = next(text for text in stage.cluster.ha.resources.split("\n\n") if text.startswith(sid.replace(":", ": ")))
-    runs = "state started" in section
-    one["state"] = "started" if runs else "stopped"
-    one["running"] = int(runs)
-    guests = stage.world[str(one["node"])].vms if sid.startswith("vm") else stage.world[str(one["node"])].containers
-    guests[int(sid[3:])] = "running" if runs else "stopped"
+def _shutdown(stage: DrainStage, argv: list[str]) -> None:
+    """For a managed guest, qm and pct pass the timeout on to HA, which uses force."""
+    sid = f"{'vm' if argv[0] == 'qm' else 'ct'}:{argv[2]}"
+    timeout = float(argv[argv.index("--timeout") + 1]) if "--timeout" in argv else HA_SHUTDOWN_TIMEOUT
+    if stage.is_managed(sid):
+        stage.cluster.obey(["ha-manager", "set", sid, "--state", "stopped"])
+        stage.later(ROUND, partial(stage.apply_ha_state, sid, timeout))
+    else:
+        stage.shut_down(int(argv[2]), timeout, force="--forceStop" in argv)
 
 
 CONF = "memory: 512\nscsi0: nas:{0}/vm-{0}-disk-0.qcow2,size=4G\n"

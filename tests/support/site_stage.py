@@ -25,13 +25,13 @@ class SiteStage(DrainStage):
         self.cluster.armed.clear()
 
     def arm(self) -> None:
-        """HA is armed, and starts its own guests where they are."""
+        """Arm HA, which starts or stops its guests where they are."""
         self.manager.pop("disarm", None)
-        for sid, one in self._services():
-            if one["state"] == "started":
-                node = self.world[str(one["node"])]
-                (node.vms if sid.startswith("vm") else node.containers)[int(sid[3:])] = "running"
-                self.cluster.armed.add(node.name)
+        for sid, service in self._services():
+            if service["state"] != "error":
+                self.apply_ha_state(sid)
+            if service["state"] == "started":
+                self.cluster.armed.add(str(service["node"]))
 
     @property
     def is_dark(self) -> bool:
@@ -49,9 +49,10 @@ class SiteStage(DrainStage):
         for name in names or tuple(self.world.nodes):
             if self.world[name].unreachable is not None:
                 self.boots_again(name)
-                for (node, _, vmid), text in self.cluster.shared.confs.items():
-                    if node == name and "onboot: 1" in text:
-                        self.run_guest(node, vmid)
+                for (node, kind, vmid), text in self.cluster.shared.confs.items():
+                    managed = self.is_managed(f"{'vm' if kind == 'qemu' else 'ct'}:{vmid}")
+                    if node == name and "onboot: 1" in text and not managed:
+                        self.statuses(vmid)[vmid] = "running"
 
 
 def does(stage: Stage, name: str, argv: list[str]) -> None:

@@ -223,7 +223,7 @@ class Manager:
             online=self.nodes.online,
             placed=placed,
             excluded=frozenset(excluded),
-            failback=options.get("failback", "1") == "1" and options.get("nofailback", "0") != "1",
+            failback=options.get("failback", "1") == "1",
             home=service.get("maintenance_node"),
         )
         return best_node(question, self._seen.affinities)
@@ -287,12 +287,9 @@ class Manager:
             if service.get("maintenance_node") == service["node"]:
                 del service["maintenance_node"]
             return
-        home = service.get("maintenance_node")
-        if self.nodes.states.get(service["node"]) == "maintenance":
-            home = home or service["node"]
-        elif home == target:
-            service.pop("maintenance_node", None)
-            home = None
+        # Only a guest that leaves a node in maintenance remembers it. Any later move drops that fallback node.
+        service.pop("maintenance_node", None)
+        home = service["node"] if self.nodes.states.get(service["node"]) == "maintenance" else None
         self.log(f"migrate service '{sid}' to node '{target}' (running)")
         self.enter(sid, _how(sid, orders.MIGRATE), node=service["node"], target=target, maintenance_node=home)
 
@@ -307,6 +304,7 @@ class Manager:
             )
             self.enter(sid, "error", failed_nodes=failed)
         else:
+            service.pop("maintenance_node", None)
             self.log(f"relocate service '{sid}' to node '{target}'")
             self.enter(sid, _how(sid, orders.MIGRATE), node=service["node"], target=target, failed_nodes=failed)
 

@@ -149,8 +149,11 @@ class Crm:
         return self._timing.busy_round
 
     def _look(self) -> Seen:
-        resources = self._files.resources()
+        resources, groups = self._files.resources(), self._files.groups()
         for sid, options in resources.items():
+            group = groups.get(options.get("group", ""))
+            if group is not None and group.options.get("nofailback") == "1":
+                options["failback"] = "0"
             owner = self._files.owner(sid.partition(":")[2])
             if owner is not None:
                 options["node"] = owner[0]

@@ -25,7 +25,7 @@ def request(kind: Kind, argv: list[str]) -> int | None:
         return None
     sid = f"{'vm' if kind is QEMU else 'ct'}:{words[0]}"
     files = Files()
-    if not _is_managed(files, sid):
+    if not is_managed(files, sid):
         return None
     if argv[0] == "destroy":
         if "purge" not in options:
@@ -40,7 +40,8 @@ def request(kind: Kind, argv: list[str]) -> int | None:
     return cli.run(Context(NodeSettings.load(), files), order)
 
 
-def _is_managed(files: Files, sid: str) -> bool:
+def is_managed(files: Files, sid: str) -> bool:
+    """An ignored resource is not managed, and neither is any resource while HA is disarmed with `ignore`."""
     options = files.resources().get(sid)
     if options is None or options.get("state") == "ignored":
         return False

@@ -7,7 +7,7 @@ import syslog
 import time
 from functools import partial
 
-from lab.pve import guests, migration
+from lab.pve import guest_cli, guests, migration
 from lab.pve.cfs import CommandError
 from lab.pve.guests import LXC, QEMU, Kind
 from lab.pve.layout import ETC_PVE, NodeSettings
@@ -15,6 +15,7 @@ from lab.pve.process import PATH
 
 from .crm import ERROR, SUCCESS, WRONG_NODE
 
+SHUTDOWN_SECONDS = 60
 MIGRATE_SECONDS = 2.0
 """How long a running VM takes to move on a genuine node of the captures; scaled."""
 
@@ -26,12 +27,18 @@ def _start(kind: Kind, vmid: int) -> int:
         return WRONG_NODE
     if "lock" in options:
         raise CommandError(f"{kind.word} is locked ({options['lock']})")
+    guest_cli.require_hookscript(options)
     guests.start(kind, vmid, options)
     return SUCCESS
 
 
 def _stop(kind: Kind, vmid: int) -> int:
-    guests.stop(kind, vmid)
+    """HA ignores `down=`. After the timeout it kills a VM; a container keeps running, and the order fails."""
+    timeout = int(os.environ.get("PVELAB_TIMEOUT", SHUTDOWN_SECONDS))
+    if timeout:
+        guests.shut_down(kind, vmid, timeout, force=kind is QEMU, scale=NodeSettings.load().ha_scale)
+    else:
+        guests.stop(kind, vmid)
     return SUCCESS
 
 
@@ -45,7 +52,7 @@ def _move(kind: Kind, vmid: int, target: str, *, live: bool) -> int:
         raise CommandError(f"{kind.word} is locked ({options['lock']})")
     running = bool(guests.pid(kind, vmid))
     if not live:
-        guests.stop(kind, vmid)
+        _stop(kind, vmid)
     elif running:
         time.sleep(MIGRATE_SECONDS * NodeSettings.load().ha_scale)
     return SUCCESS if migration.by_ha(kind, vmid, target, partial(_start_on, target, vmid)) else ERROR
