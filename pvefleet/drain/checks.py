@@ -8,7 +8,7 @@ from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, lost, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.failover.migration_plan import MigrationMode, destination
+from pvefleet.failover.destination import MigrationMode, destination
 from pvefleet.guests.guest_inventory import CONSOLES, guest_inventory
 from pvefleet.ha.ha_rows import active_on, node_rows
 
@@ -85,13 +85,17 @@ def takes_guests(facts: ClusterFacts, *, node: str) -> Verdict:
     return MET if state == "online" else unmet(f"the HA manager calls {node} {state}")
 
 
-def still_fits(facts: ClusterFacts, *, vmid: int, node: str) -> Verdict:
+def still_fits(facts: ClusterFacts, *, vmid: int, node: str, unverified: bool = False) -> Verdict:
     """Does still nothing keep the guest from the node that is to take it? Others have moved there meanwhile."""
     guest = next((one for one in guest_inventory(facts).guests if one.vmid == vmid), None)
     if guest is None:
         return unmet(f"guest {vmid} was not seen")
-    why = destination(facts, node, MigrationMode.MIGRATE).hindrance(guest)
-    return unmet(f"guest {vmid} cannot go to {node}: {why}") if why else MET
+    fit = destination(facts, node, MigrationMode.MIGRATE).fit(guest)
+    if fit.obstacles:
+        return unmet(f"guest {vmid} cannot go to {node}: {fit.why}")
+    if fit.doubts and not (unverified and fit.may_try):
+        return unmet(f"it is unknown whether guest {vmid} can go to {node}: {fit.why}")
+    return MET
 
 
 def nothing_runs(facts: ClusterFacts, *, node: str) -> Verdict:

@@ -22,8 +22,9 @@ from pvefleet.drain.guest_verdicts import StoppedGuest, Wish, guest_verdicts
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
+from pvefleet.failover.destination import Migration, MigrationMode
 from pvefleet.failover.migrate import row_of
-from pvefleet.failover.migration_plan import Migration, MigrationMode, migration_plan
+from pvefleet.failover.migration_plan import migration_plan
 from pvefleet.failover.takeover import has_quorum
 from pvefleet.findings.drain import HA_TAKES_NO_ORDERS
 from pvefleet.guests.guest_inventory import guest_inventory

@@ -14,7 +14,7 @@ from pvefleet.core.words import count
 from pvefleet.drain.guest_verdicts import GuestVerdicts, Medium, StoppedGuest, Wish, guest_verdicts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from pvefleet.failover.migration_plan import Migration
+from pvefleet.failover.destination import Migration
 from pvefleet.failover.takeover import has_quorum
 from pvefleet.findings.drain import GUESTS_CANNOT_LEAVE, HA_TAKES_NO_ORDERS
 from pvefleet.guests import guest_lanes
@@ -74,6 +74,7 @@ def emptying_findings(facts: ClusterFacts, node: str, wish: Wish) -> Iterator[Fi
     if not orders.met:
         yield HA_TAKES_NO_ORDERS.finding(facts.cluster or "cluster", orders.why)
     verdicts = guest_verdicts(facts, node, wish)
+    yield from verdicts.unknown_findings(node)
     if verdicts.stuck:
         told = ", ".join(map(str, verdicts.by_memory))
         static = (f"HA goes by the number of guests alone; with crs: ha=static {told} could leave",) if told else ()

@@ -16,8 +16,8 @@ from pvefleet.engine.procedure import Command, Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.failover import migrate, takeover
+from pvefleet.failover.destination import Migration
 from pvefleet.failover.migrate import Migrate
-from pvefleet.failover.migration_plan import Migration
 from pvefleet.guests import guest_lanes
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_lanes import PlacedGuest
@@ -108,7 +108,7 @@ def _lane(migration: Migration, pve_names: Mapping[str, str], *, rests: bool = F
     *before, move = lane.steps
     gate = (
         *(() if rests else (partial(checks.takes_guests, node=migration.target),)),
-        partial(checks.still_fits, vmid=migration.vmid, node=migration.target),
+        partial(checks.still_fits, vmid=migration.vmid, node=migration.target, unverified=migration.unverified),
     )
     move = replace(move, gate=(*move.gate, *gate), gate_reads=move.gate_reads | _FITS, patience=_PATIENCE)
     return replace(lane, steps=(*before, move))
