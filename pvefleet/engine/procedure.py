@@ -115,6 +115,8 @@ class Step:
         once: does it only see what later steps make untrue? Then the journal says whether it is done, not the world.
         atomic: is it done or as if never tried, and complete without the steps around it? A run that has got no further
             than through such steps is over, and keeps nobody out.
+        verifies: the step has no commands and only checks the outcome of the earlier steps of its lane, which are
+            complete at this point. If it fails, the run is over and releases its lease, even if more steps follow.
     """
 
     id: str
@@ -139,6 +141,7 @@ class Step:
     mends: bool = False
     once: bool = False
     atomic: bool = False
+    verifies: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -271,6 +274,13 @@ class Procedure(ABC, Generic[P]):
     def instead(self, step: str) -> tuple[str, ...]:  # noqa: ARG002
         """Return what else can be done where the step with this id is stuck, once ``run.clean`` has closed the run."""
         return ()
+
+    def recovery(self, premise: P, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:  # noqa: ARG002
+        """Return notes on what an unfinished run has left behind, and the command that restores it, if there is one.
+
+        *acted* holds the ids of the steps that have acted, or may have.
+        """
+        return (), ""
 
     @property
     def parting(self) -> tuple[str, ...]:

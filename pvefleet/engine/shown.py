@@ -8,7 +8,7 @@ from typing import Any
 
 from pvefleet.cluster.run import CLOSED, GuestMove, RunReport, RunState, RunStep, says
 from pvefleet.engine.codec import decode
-from pvefleet.engine.drive import Phase
+from pvefleet.engine.drive import History, Phase
 from pvefleet.engine.journal import Entry, Header, history, state
 from pvefleet.engine.procedure import Lane, Procedure, Step
 
@@ -29,8 +29,29 @@ def left_behind(entries: Sequence[Entry], lanes: Sequence[Lane]) -> tuple[str, .
 
 def leaves_nothing(entries: Sequence[Entry], lanes: Sequence[Lane]) -> bool:
     """Has a run left nothing half done and nothing set? Then whoever wants the rest of it begins anew."""
-    atomic = {step.id for lane in lanes for step in lane.steps if step.atomic}
-    return history(entries).acted <= atomic and not left_behind(entries, lanes)
+    if left_behind(entries, lanes):
+        return False
+    past = history(entries)
+    if _all_commands_succeeded(past, lanes):
+        return True
+    failed = {name for name, entry in _last_words(entries).items() if entry.phase in (Phase.STUCK, Phase.REFUSED)}
+    for lane in lanes:
+        half_done = False
+        for step in lane.steps:
+            if step.verifies and step.id in failed:
+                half_done = False
+            elif step.id in past.acted and step.act and not step.atomic:
+                half_done = True
+        if half_done:
+            return False
+    return True
+
+
+def _all_commands_succeeded(past: History, lanes: Sequence[Lane]) -> bool:
+    """Check that the whole change was made, so that only steps without commands can have failed."""
+    # A cleanup step that had nothing to do leaves no journal entry.
+    needed = (step for lane in lanes for step in lane.steps if step.act and (step.id in past.acted or not step.mends))
+    return all(step.id in past.ended for step in needed)
 
 
 def told_steps(lanes: Sequence[Lane], entries: Sequence[Entry]) -> tuple[Step, ...]:
@@ -59,16 +80,21 @@ def report_of(
     premise, left = premise_of(header, procedure), left_behind(entries, lanes)
     ways: tuple[str, ...] = ()
     next_command = procedure.status_command
+    past = history(entries)
+    recovery_notes, recovery_command = procedure.recovery(premise, past.acted) if past.acted else ((), "")
+    stuck = [name for name, entry in last.items() if entry.phase == Phase.STUCK]
+    instead = tuple(dict.fromkeys(way for name in stuck for way in procedure.instead(name)))
     if now is RunState.DONE:
         guests, ways, next_command = procedure.moved(premise), procedure.told(premise), procedure.next_command
     elif now is RunState.UNDONE:
         ways, next_command = procedure.after_undo, ""
     elif now is RunState.CLEANED:
-        next_command = ""
+        ways, next_command = recovery_notes, recovery_command
+    elif now is RunState.PARTLY:
+        follow_up = procedure.told(premise) if past.acted and _all_commands_succeeded(past, lanes) else ()
+        ways, next_command = (*follow_up, *recovery_notes, *instead), recovery_command or next_command
     elif now not in CLOSED:
-        stuck = [name for name, entry in last.items() if entry.phase == Phase.STUCK]
-        instead = (way for name in stuck for way in procedure.instead(name))
-        ways = (*instead, *_ways(header.id, left=bool(left)))
+        ways = (*recovery_notes, *instead, *_ways(header.id, left=bool(left)))
         next_command = next_command if stuck else f"fab run.resume {header.id}"
     if next_command and not any(says(way, next_command) for way in ways):
         ways = (*ways, next_command)

@@ -50,6 +50,7 @@ class _ManageGuests(Procedure[Premise]):
         {Section.QUORUM, Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG}
     )
     premise_type: ClassVar[type[Premise]] = Premise
+    status_command: ClassVar[str] = "fab ha.status"
 
     guests: str
 
@@ -96,7 +97,15 @@ class _ManageGuests(Procedure[Premise]):
         if premise.guests:
             names = ", ".join(one.shown for one in premise.guests)
             step = guest_steps.change(premise.guests, through=premise.through, id=self.name, title=self.title(names))
-            yield Lane((step,))
+            yield Lane((replace(step, atomic=True),))
+
+    def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
+        """Name the command that clears the HA state ``error``, in which a failed start or shutdown ends."""
+        managed = [guest.sid for guest in premise.guests if guest.after and guest.after.state != IGNORED]
+        if not managed or self.name not in acted:
+            return (), ""
+        vmid = managed[0].partition(":")[2] if len(managed) == 1 else "VMID"
+        return (f"to recover a guest from the HA state error: fab ha.recover {vmid}",), ""
 
     def _chosen(self, facts: ClusterFacts) -> Sequence[Guest]:
         return choose(facts, parse(self.guests)).guests
@@ -205,6 +214,19 @@ class SetGuests(_ManageGuests):
         if before is None:
             raise UsageError(f"{guest.vmid} is not under HA", hint=f"fab ha.add {guest.vmid}")
         return _with(before, self.state, self.options)
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Also refuse a guest that already has the requested state in its settings, but is in HA state ``error``."""
+        yield from _ManageGuests.findings(self, facts)
+        if self.state not in (STARTED, STOPPED):
+            return
+        ha, changes = self._changes(facts)
+        changing = {change.sid for change in changes}
+        for guest in self._chosen(facts):
+            sid = f"{_kind(guest)}:{guest.vmid}"
+            if sid not in changing and sid in ha.services and ha.services[sid].state == "error":
+                message = f"{sid} is already set to {self.state}, but its HA state is error"
+                yield HA_GUEST_IN_ERROR.finding(sid, message, guest=guest.vmid)
 
 
 @dataclass(frozen=True, slots=True)

@@ -153,13 +153,9 @@ def test_a_machine_that_cannot_write_to_its_disk_does_not_count_as_running(stage
 
     report = start(stage.process("one"))
 
-    assert report.state is not RunState.DONE
-    assert "guest 101 is io-error" in report.steps[-1].why
-
-    del stage.world["pve03"].overrides["machine-states"]
-    resumed = take_up(stage.process("two"))
-    assert resumed is not None
-    assert resumed.state is RunState.DONE
+    assert (report.state, report.exit_code) == (RunState.PARTLY, 21)
+    assert any(step.phase == "stuck" and "guest 101 is io-error" in step.why for step in report.steps)
+    assert not copies.look(stage.process("two").site()).leases
 
 
 def test_a_guest_under_dead_ha_is_taken_from_it_first(stage: FailoverStage) -> None:

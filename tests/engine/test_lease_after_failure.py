@@ -1,0 +1,126 @@
+"""A failed run releases its lease unless it has left a change half done or a temporary setting in place."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import ClassVar
+
+import pytest
+
+from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.verdict import MET, Verdict, lost
+from pvefleet.core.errors import ExitCode
+from pvefleet.core.finding import Finding
+from pvefleet.engine import copies, planning, runs
+from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Reads
+from tests.support.stage import Stage
+from tests.support.world import World
+
+
+@dataclass(frozen=True, slots=True)
+class NoPremise:
+    """The scripted procedure depends on no facts."""
+
+
+def run_steps(folder: Path, *names: str) -> tuple[RunReport, bool]:
+    """Run one lane of named steps, and return the report and whether a node still holds the lease.
+
+    A step whose name contains ``fails`` never reaches its goal. The first word selects the kind of step.
+    """
+    stage = Stage(folder, World(3), lambda *_: None)
+
+    def build_step(name: str) -> Step:
+        def is_done(_facts: ClusterFacts) -> Verdict:
+            ran = not step.act or ("pve01", f"systemctl start {name}") in stage.asked
+            return MET if ran and "fails" not in name else lost(f"{name} has no effect")
+
+        command = Command("pve01", ("systemctl", "start", name), 5.0)
+        step = Step(id=name, title=name, gate=(), act=(command,), done=(is_done,), within=5.0)
+        match name.partition("-")[0]:
+            case "check":
+                step = replace(step, act=())
+            case "verify":
+                step = replace(step, act=(), verifies=True)
+            case "temporary":
+                step = replace(step, until="restore")
+        return step
+
+    @dataclass(frozen=True, slots=True)
+    class Scripted(Procedure[NoPremise]):
+        name: ClassVar[str] = "test.scripted"
+        reads: ClassVar[Reads] = frozenset()
+        premise_type: ClassVar[type[NoPremise]] = NoPremise
+
+        @property
+        def summary(self) -> str:
+            return "run the steps"
+
+        def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+            yield from ()
+
+        def premise(self, facts: ClusterFacts) -> NoPremise:
+            return NoPremise()
+
+        def lanes(self, premise: NoPremise) -> Iterator[Lane]:
+            yield Lane(tuple(map(build_step, names)))
+
+        @property
+        def afterwards(self) -> tuple[str, ...]:
+            return ("keep pve03 powered off",)
+
+        def recovery(self, premise: NoPremise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
+            return (f"acted: {', '.join(sorted(acted))}",), "fab node.undrain pve01"
+
+    site = stage.process("first").site()
+    report = runs.start(planning.plan(Scripted(), site.observe(Scripted.reads), ()), site, "20261121-032104-0001")
+    return report, bool(copies.look(site).leases)
+
+
+@pytest.mark.parametrize(
+    "names",
+    [
+        ("change", "check-fails"),
+        ("temporary", "change", "restore", "check-fails"),
+        ("change-1", "verify-fails", "change-2", "verify-2"),
+        ("check-fails", "change"),
+    ],
+    ids=" ".join,
+)
+def test_failed_check_of_a_complete_change_releases_the_lease(tmp_path: Path, names: tuple[str, ...]) -> None:
+    report, holds_lease = run_steps(tmp_path, *names)
+
+    assert (report.state, report.exit_code, holds_lease) == (RunState.PARTLY, ExitCode.NEEDS_HANDS, False)
+
+
+@pytest.mark.parametrize(
+    "names",
+    [
+        ("change-fails",),
+        ("change-1", "check-fails", "change-2"),
+        ("temporary", "change", "verify-fails", "restore"),
+        ("change-1", "verify-1", "change-fails", "verify-2"),
+    ],
+    ids=" ".join,
+)
+def test_unfinished_change_keeps_the_lease(tmp_path: Path, names: tuple[str, ...]) -> None:
+    report, holds_lease = run_steps(tmp_path, *names)
+
+    assert (report.state, holds_lease) == (RunState.STUCK, True)
+
+
+def test_follow_up_notes_are_printed_when_only_the_final_check_fails(tmp_path: Path) -> None:
+    report, _ = run_steps(tmp_path, "change", "check-fails")
+
+    assert report.next == ("keep pve03 powered off", "acted: change, check-fails", "fab node.undrain pve01")
+    assert report.next_command == "fab node.undrain pve01"
+
+
+def test_open_run_prints_its_recovery_notes_and_no_follow_up_notes(tmp_path: Path) -> None:
+    report, _ = run_steps(tmp_path, "change-fails")
+
+    assert report.next[0] == "acted: change-fails"
+    assert "keep pve03 powered off" not in report.next

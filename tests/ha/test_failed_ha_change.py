@@ -1,0 +1,62 @@
+"""A failed change of HA settings does not block the command that repairs the guest."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from pvefleet.cluster.run import RunState
+from pvefleet.core.errors import ExitCode
+from pvefleet.engine import runs
+from pvefleet.ha.manage_guests import SetGuests
+from pvefleet.ha.recover_guest import RecoverGuest
+from tests.ha.test_manage_guests import CONF, planned, run
+from tests.support import ha_stage
+from tests.support.ha_stage import HaCluster
+from tests.support.stage import Stage
+
+
+def guest_fails_to_start(folder: Path) -> Stage:
+    """Return a cluster in which HA puts the stopped VM 100 into state error at the first attempt to start it."""
+    world = HaCluster(3)
+    world.vm(100, "pve01", CONF, status="stopped")
+    world.add("vm:100", "pve01")
+    world.ha_manager("set", "vm:100", "--state", "stopped")
+    services = world.ha.manager["service_status"]
+    services["vm:100"] = {"node": "pve01", "state": "stopped", "uid": "vm:100"}
+    stage = ha_stage.staged(folder, world)
+    usual_effects = stage.effects
+
+    def fail_once(_stage: Stage, _node: str, argv: list[str]) -> None:
+        world.ha_manager(*argv[1:])
+        services["vm:100"]["state"] = "error"
+        stage.effects = usual_effects
+
+    stage.effects = fail_once
+    return stage
+
+
+def test_failed_ha_set_does_not_block_ha_recover(tmp_path: Path) -> None:
+    stage = guest_fails_to_start(tmp_path)
+    assert run(stage, SetGuests("100", state="started")).exit_code is ExitCode.NEEDS_HANDS
+
+    process = stage.process("second")
+    recovered = runs.start(planned(process, RecoverGuest("100", "restart")), process.site(), "20261121-032104-0002")
+
+    assert recovered.state is RunState.DONE, recovered.steps
+    assert stage.world["pve01"].vms[100] == "running"
+
+
+def test_failed_ha_set_names_ha_recover(tmp_path: Path) -> None:
+    report = run(guest_fails_to_start(tmp_path), SetGuests("100", state="started"))
+
+    assert any(line.endswith(": fab ha.recover 100") for line in report.next), report.next
+
+
+def test_repeated_ha_set_is_refused_while_the_guest_is_in_state_error(tmp_path: Path) -> None:
+    stage = guest_fails_to_start(tmp_path)
+    run(stage, SetGuests("100", state="started"))
+
+    plan = planned(stage.process("second"), SetGuests("100", state="started")).report
+
+    assert plan.exit_code is ExitCode.REFUSED
+    assert "fab ha.recover 100" in plan.refusing[0].fix
