@@ -1,7 +1,7 @@
 """Recordings: everything a look brought home, in a folder, so that any report can be made again from files.
 
 ``DIR/look.json`` holds the frame, ``DIR/NODE/SOURCE.out`` and ``.err`` what each source printed. A recording is made to
-be sent to somebody, so :mod:`pvefleet.facts.redaction` removes secrets from it.
+be shared, so :mod:`pvefleet.facts.redaction` removes secrets from it.
 """
 
 from __future__ import annotations

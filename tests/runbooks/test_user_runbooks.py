@@ -24,7 +24,7 @@ from tests.support.presented import present
 from tests.support.runbooks import FRONT, with_a_dead_node
 
 RUNBOOK = FRONT.format("") + (
-    "## Look\n- before: all is well: `pve01# touch /root/MARK`\n- after: it is done: `pve03# test -e /root/DONE`\n"
+    "## Look\n- before: the marker exists: `pve01# touch /root/MARK`\n- after: it is done: `pve03# test -e /root/DONE`\n"
     "```console\npve01# touch /root/DONE\n```\n"
 )
 
@@ -92,7 +92,7 @@ def test_no_test_runs_without_consent(site: Site, as_json: bool, capsys: pytest.
 
 
 def test_the_first_condition_still_refuses_the_run_after_consent(site: Site) -> None:
-    with pytest.raises(Refused, match="all is well"):
+    with pytest.raises(Refused, match="the marker exists"):
         site.run(yes=True)
 
     assert len(site.tests) == 1
