@@ -9,6 +9,7 @@ from pvefleet.cluster.run import TakenRisk
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.findings.catalogue import singly
+from pvefleet.findings.failover import TARGET_NOT_VERIFIED
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,5 +73,8 @@ def weigh(findings: Sequence[Finding], accepts: Sequence[Accept], *, always: Col
             taken.append(TakenRisk(finding.code, finding.subject, match.reason))
         else:
             left.append(finding)
-    useless = tuple(one for one in accepts if one not in used and one not in forbidden)
+    # A slow source may answer on the next read. Accepting its silence is then no mistake.
+    useless = tuple(
+        accept for accept in accepts if accept not in (*used, *forbidden) and accept.code != TARGET_NOT_VERIFIED
+    )
     return Weighed(tuple(taken), tuple(left), useless, tuple(forbidden))
