@@ -105,7 +105,8 @@ class Conductor:
             # One that only mends goes by the number of the step that it makes way for.
             self._position[step.id] = self.count + 1
             self.count += not step.mends
-        waiting, playing, stops = list(lanes), list[_Player](), list[Stopped]()
+        waiting, final = [lane for lane in lanes if not lane.final], [lane for lane in lanes if lane.final]
+        playing, stops = list[_Player](), list[Stopped]()
         while True:
             for player in [one for one in playing if one.effect is None]:
                 playing.remove(player)
@@ -119,6 +120,8 @@ class Conductor:
                 continue
             if playing:
                 self._round(playing, last=not waiting)
+            elif final and not (waiting or stops):
+                waiting, final = final, []
             elif self._stopping or not waiting:
                 return tuple(stops)
 

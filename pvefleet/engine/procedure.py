@@ -154,11 +154,15 @@ class Use:
 
 @dataclass(frozen=True, slots=True)
 class Lane:
-    """Steps in order. Lanes run side by side as far as their uses allow. *ahead*: their tasks queue on the nodes."""
+    """Steps in order. Lanes run side by side as far as their uses allow. *ahead*: their tasks queue on the nodes.
+
+    A *final* lane starts after all other lanes have ended, and only if none of them has stopped.
+    """
 
     steps: tuple[Step, ...]
     uses: tuple[Use, ...] = ()
     ahead: bool = False
+    final: bool = False
 
 
 class Procedure(ABC, Generic[P]):

@@ -295,7 +295,7 @@ def _for_good(lane: Lane, past: History) -> list[str]:
     return [
         step.title
         for step in lane.steps
-        if step.id in past.acted and not (step.undo or step.until or step.mends or step.id in put_back)
+        if step.act and step.id in past.acted and not (step.undo or step.until or step.mends or step.id in put_back)
     ]
 
 

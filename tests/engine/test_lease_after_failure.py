@@ -26,10 +26,11 @@ class NoPremise:
     """The scripted procedure depends on no facts."""
 
 
-def run_steps(folder: Path, *names: str) -> tuple[RunReport, bool]:
+def run_steps(folder: Path, *names: str, final: tuple[str, ...] = ()) -> tuple[RunReport, bool]:
     """Run one lane of named steps, and return the report and whether a node still holds the lease.
 
     A step whose name contains ``fails`` never reaches its goal. The first word selects the kind of step.
+    The steps named *final* form a final lane.
     """
     stage = Stage(folder, World(3), lambda *_: None)
 
@@ -66,6 +67,8 @@ def run_steps(folder: Path, *names: str) -> tuple[RunReport, bool]:
             return NoPremise()
 
         def lanes(self, premise: NoPremise) -> Iterator[Lane]:
+            if final:
+                yield Lane(tuple(map(build_step, final)), final=True)
             yield Lane(tuple(map(build_step, names)))
 
         @property
@@ -124,3 +127,10 @@ def test_open_run_prints_its_recovery_notes_and_no_follow_up_notes(tmp_path: Pat
 
     assert report.next[0] == "acted: change-fails"
     assert "keep pve03 powered off" not in report.next
+
+
+@pytest.mark.parametrize(("name", "phases"), [("change", ["stuck", "done"]), ("change-fails", ["waiting", "stuck"])])
+def test_final_lane_starts_only_after_the_other_lanes_succeed(tmp_path: Path, name: str, phases: list[str]) -> None:
+    report, _ = run_steps(tmp_path, name, final=("verify-fails",))
+
+    assert [step.phase for step in report.steps] == phases
