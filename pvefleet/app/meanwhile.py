@@ -47,6 +47,7 @@ def _line(fleet: Fleet) -> AbstractContextManager[None]:
             answered=now.answered,
             awaited=now.awaited,
             sought=now.sought,
+            busy=now.busy,
             seconds=seconds,
             room=room,
         )

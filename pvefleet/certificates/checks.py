@@ -12,12 +12,14 @@ from math import floor
 from pvefleet.certificates.report import ApiRow, CertificateRow, CertificatesReport
 from pvefleet.cluster import node_health
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.overload import is_starved
 from pvefleet.cluster.own_findings import own_findings
 from pvefleet.cluster.report_fields import common
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.facts.certificates import AUTHORITY, CUSTOM, NODE, Certificate, CertificateFacts
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.observation import ProblemKind
 from pvefleet.findings.certificates import (
     AUTHORITY_ENDS_SOON,
     CERTIFICATE_ENDED,
@@ -132,6 +134,9 @@ def _ends(node: NodeFacts, one: Certificate) -> Iterator[Finding]:
 
 def _proxy(node: NodeFacts, found: CertificateFacts) -> Iterator[Finding]:
     meant, served = found.meant, found.served.value
+    if is_starved(node, found.served) or found.served.kind is ProblemKind.NOT_READ:
+        yield from node_health.unanswered(node, (found.served,))
+        return
     if meant is None:
         return
     if served is None:

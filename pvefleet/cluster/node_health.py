@@ -7,6 +7,7 @@ from dataclasses import fields
 from typing import Any
 
 from pvefleet.cluster.membership import in_no_cluster
+from pvefleet.cluster.overload import is_starved, overload_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.node_name import node_name
 from pvefleet.core.versions import oldest
@@ -21,6 +22,7 @@ from pvefleet.findings.pmxcfs import PMXCFS_APART, PMXCFS_HANGS, PMXCFS_NOT_RUNN
 def node_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield what is wrong with each node that was read, and versions that differ between them."""
     for node in facts.seen:
+        yield from overload_findings(node)
         yield from _pmxcfs(node)
         yield from _machine(facts, node)
         yield from _sources(node)
@@ -33,7 +35,7 @@ def node_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 def _pmxcfs(node: NodeFacts) -> Iterator[Finding]:
     state = node.pmxcfs
-    if state.kind is ProblemKind.TIMED_OUT:
+    if state.kind is ProblemKind.TIMED_OUT and not is_starved(node, state):
         yield PMXCFS_HANGS.finding(node.name, f"pmxcfs on {node.name} does not answer", ["reading /etc/pve hangs"])
     elif state.value and not state.value.mounted:
         yield PMXCFS_NOT_RUNNING.finding(node.name, f"pmxcfs does not run on {node.name}", ["/etc/pve is not mounted"])
@@ -89,7 +91,8 @@ def _sources(node: NodeFacts) -> Iterator[Finding]:
     if in_no_cluster(node):
         explained |= {node.conf_cluster_file.source, node.conf_running_file.source}
     values = (getattr(node, field.name) for field in fields(node))
-    yield from unanswered(node, (value for value in values if isinstance(value, Seen)), explained)
+    observations = (value for value in values if isinstance(value, Seen) and not is_starved(node, value))
+    yield from unanswered(node, observations, explained)
 
 
 def unanswered(
@@ -98,21 +101,27 @@ def unanswered(
     """Yield each source that gave nothing, or nothing that is understood.
 
     Silence of those that are *explained* has a finding of its own.
+    Timeouts on an overloaded node give its load finding.
     """
     told: set[tuple[str, Problem]] = set()
+    starved = False
     for seen in observations:
         problem = seen.problem
         # What is taken from one answer for two purposes has failed once.
         if problem is None or (seen.source, problem) in told:
             continue
         told.add((seen.source, problem))
-        if problem.kind is ProblemKind.NOT_UNDERSTOOD:
+        if is_starved(node, seen):
+            starved = True
+        elif problem.kind is ProblemKind.NOT_UNDERSTOOD:
             message = f"the output of {seen.source} on {node.name} was not understood"
             yield OUTPUT_NOT_UNDERSTOOD.finding(node.name, message, [problem.message])
         elif problem.message == NOT_KEPT:
             yield SOURCE_NOT_KEPT.finding("file", "the file does not hold all that this report reads", [seen.source])
         elif problem.kind is not ProblemKind.SKIPPED and seen.source not in explained:
             yield SOURCE_SILENT.finding(node.name, f"{seen.source} on {node.name}: {problem.message}")
+    if starved:
+        yield from overload_findings(node)
 
 
 def connection_findings(facts: ClusterFacts) -> Iterator[Finding]:

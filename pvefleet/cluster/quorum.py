@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from parsers.corosync_quorumtool import QuorumStatus
 from pvefleet.cluster.config import running_version
 from pvefleet.cluster.membership import Membership, Partition, conf_of_record, in_no_cluster
+from pvefleet.cluster.overload import is_starved, overload_findings
 from pvefleet.cluster.qdevice import device_votes
 from pvefleet.cluster.report import QuorumRow
 from pvefleet.core.finding import Finding
@@ -56,6 +57,8 @@ def corosync_findings(facts: ClusterFacts) -> Iterator[Finding]:
                 yield NODE_WITHOUT_CLUSTER.finding(node.name, f"{node.name} is in no cluster")
         elif problem.kind is not ProblemKind.NOT_UNDERSTOOD and _boots(node):
             yield _coming(node)
+        elif is_starved(node, node.quorum):
+            yield from overload_findings(node)
         elif problem.kind is ProblemKind.TIMED_OUT:
             yield COROSYNC_SILENT.finding(node.name, f"corosync on {node.name} does not answer", [problem.message])
         elif problem.kind in (ProblemKind.FAILED, ProblemKind.ABSENT):

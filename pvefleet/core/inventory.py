@@ -13,6 +13,8 @@ from pvefleet.core.node_name import same_host
 
 POLL_SECONDS = 0.1
 """Between two looks of a change that waits, unless the policy wants more."""
+SLOW_NODE_SECONDS = 60.0
+"""Default cap for the timeouts of the sources on a busy node."""
 MOST_SECONDS = 86400
 """What a node, or a command there, may be waited for at the very most."""
 
@@ -154,6 +156,7 @@ class Policy:
         connect_seconds: how long reaching one node may take over all of its addresses.
         command_seconds: limit for a plain command of ``cluster.exec``.
         poll_seconds: a change that waits for a step lets at least so much time pass between two looks at the nodes.
+        slow_node_seconds: the timeouts of the sources on a busy node grow with its load, up to this cap.
         parallel: how many nodes are worked on at the same time.
         tasks_per_node: how many guests are worked on at the same time on one node.
         tasks_per_storage: how many, all nodes together, whose disks are on the same shared storage.
@@ -177,6 +180,7 @@ class Policy:
     snapshots: tuple[SnapshotPolicy, ...] = ()
     poll_seconds: float = POLL_SECONDS
     rto_seconds: float | None = None
+    slow_node_seconds: float = SLOW_NODE_SECONDS
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from datetime import datetime
 
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.sources import Answers, Source, scaled
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,12 +37,12 @@ class Backups:
 
 
 _NAME = "backups"
-_READ = """\
+_READ = f"""\
 echo "zone $(unset TZ; date +%z)"
 all=$(pvesm status --content backup) || exit
 printf '%s\\n' "$all" | while read -r name _ status _; do
   case $status in
-  active) timeout 15 pvesm list "$name" --content backup </dev/null || echo "unread $name" ;;
+  active) timeout {scaled(15)} pvesm list "$name" --content backup </dev/null || echo "unread $name" ;;
   inactive) echo "unread $name" ;;
   esac
 done

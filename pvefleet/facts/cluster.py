@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
+from math import ceil
 
 from pvefleet.core.errors import OutcomeUnknown, TimedOut
-from pvefleet.core.inventory import NodeEntry
+from pvefleet.core.inventory import SLOW_NODE_SECONDS, NodeEntry
 from pvefleet.core.node import Node, Outcome
 from pvefleet.core.remote_files import script
 from pvefleet.facts import (
@@ -28,6 +30,7 @@ from pvefleet.facts import (
     ha,
     health,
     held_run,
+    load,
     machine,
     mentions,
     next_boot,
@@ -41,7 +44,17 @@ from pvefleet.facts import (
 )
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.section import Section
-from pvefleet.facts.sources import Alike, Answers, BrokenOff, Source, compose, decode, script_seconds
+from pvefleet.facts.sources import (
+    Alike,
+    Answer,
+    Answers,
+    BrokenOff,
+    Source,
+    compose,
+    decode,
+    extend_timeouts,
+    script_seconds,
+)
 
 SOURCES: Mapping[Section, tuple[Source, ...]] = {
     Section.BASE: (*machine.SOURCES, *fingerprint.SOURCES, *corosync.SOURCES, *pmxcfs.SOURCES, pmxcfs.FOLDERS),
@@ -91,6 +104,8 @@ _READ_ANYWAY = frozenset({guests.NAMES, guest_marks.NAME})
 """What GUEST_CONFIGS tells as well: see :func:`pvefleet.facts.guest_configs.own`."""
 _ROOM = frozenset({Section.ROOM, Section.STORAGES})
 _REPLICATION = frozenset({Section.REPLICATION_CONFIG, Section.REPLICATION})
+_MAX_START_SECONDS = 10
+"""A busy node gets one extra second per unit of slowdown, up to this, to start the sources and send the answers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +115,20 @@ class FactsScript:
     sections: frozenset[Section]
     script: str
     seconds: float
+    sources: tuple[Source, ...]
+    probe: Source
+
+    def max_seconds(self, slow_node_seconds: float) -> float:
+        """Return the longest time that :func:`read_node` can take, with its second round trip to a busy node."""
+        return 2 * self.seconds + slow_node_seconds + _MAX_START_SECONDS
+
+
+def facts_script(
+    sources: Sequence[Source], probe: Source = pmxcfs.PROBE, sections: frozenset[Section] = frozenset()
+) -> FactsScript:
+    """Return the script for :func:`read_node` that runs *sources* with the timeouts of an idle node."""
+    text = compose(sources, probe, defer_if_busy=True)
+    return FactsScript(sections, text, script_seconds(sources, probe), tuple(sources), probe)
 
 
 def question(*sections: Section) -> FactsScript:
@@ -114,7 +143,7 @@ def question(*sections: Section) -> FactsScript:
         # Who needs no more than quorum changes guests, and does not compare what each node has of the others.
         every.append(guest_configs.ONCE)
     sources = list({source.name: source for source in every}.values())
-    return FactsScript(wanted, compose(sources, pmxcfs.PROBE), script_seconds(sources, pmxcfs.PROBE))
+    return facts_script(sources, sections=wanted)
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,10 +159,53 @@ FanOut = Callable[[Callable[[Node], NodeReading]], Sequence[Outcome[NodeReading]
 """Does some work on many nodes side by side, and returns the outcomes in the order of the nodes."""
 
 
-def read_node(node: Node, asked: FactsScript, *, nonce: str, clock: Callable[[], float]) -> NodeReading:
-    """Run the facts script on *node*. The *nonce* frames the answers: random text, which no file holds by chance."""
+OnBusy = Callable[[str, float], None]
+"""Receives the name of a busy node, and the timeout in seconds with which it is now being read."""
+
+
+def read_node(
+    node: Node,
+    asked: FactsScript,
+    *,
+    nonce: str,
+    clock: Callable[[], float],
+    slow_node_seconds: float = SLOW_NODE_SECONDS,
+    on_busy: OnBusy = lambda _name, _seconds: None,
+) -> NodeReading:
+    """Run the facts script on *node*. The *nonce* frames the answers: random text, which no file holds by chance.
+
+    A busy node reports only its load, and then gets the same sources with longer timeouts. So does a node that became
+    busy while a source timed out. A single script could not do this: it would need the longest timeout on every node,
+    including one that has just frozen.
+    """
+    first = _run(node, asked.script, asked.seconds, nonce, clock)
+    samples = first.answers.load_samples
+    sample = load.highest(samples)
+    slowdown = ceil(sample.slowdown) if sample and sample.is_busy else 1
+    deferred = first.answers.by_name.keys() == {load.NAME}
+    if not deferred and (slowdown == 1 or not any(answer.timed_out for answer in first.answers.by_name.values())):
+        return first
+    sources, probe = extend_timeouts(asked.sources, asked.probe, slowdown=slowdown, max_seconds=slow_node_seconds)
+    seconds = script_seconds(sources, probe) + min(slowdown - 1, _MAX_START_SECONDS)
+    if slowdown > 1:
+        on_busy(node.name, seconds)
+    try:
+        second = _run(node, compose(sources, probe, slowdown=slowdown), seconds, nonce, clock)
+    except TimedOut:
+        if sample is None or not sample.is_overloaded:
+            raise
+        unanswered = {source.name: Answer(None, b"", b"") for source in (probe, *sources)}
+        return _with_answers(first, {**unanswered, **first.answers.by_name})
+    return _with_answers(second, {load.NAME: Answer(0, samples + second.answers.load_samples, b"")})
+
+
+def _with_answers(reading: NodeReading, answers: Mapping[str, Answer]) -> NodeReading:
+    return replace(reading, answers=replace(reading.answers, by_name={**reading.answers.by_name, **answers}))
+
+
+def _run(node: Node, text: str, seconds: float, nonce: str, clock: Callable[[], float]) -> NodeReading:
     sent = clock()
-    result = script(node, asked.script, nonce, timeout=asked.seconds)
+    result = script(node, text, nonce, timeout=seconds)
     received = clock()
     try:
         return NodeReading(decode(result.stdout, nonce), sent, received)
@@ -172,9 +244,13 @@ def look_at(
     clock: Callable[[], float],
     clock_limit: float,
     here: str = "",
+    slow_node_seconds: float = SLOW_NODE_SECONDS,
+    on_busy: OnBusy = lambda _name, _seconds: None,
 ) -> RawFacts:
     """Read every node and return what they said, errors included; *entries* are in the order of the fan-out's nodes."""
-    outcomes = fan_out(lambda node: read_node(node, asked, nonce=nonce, clock=clock))
+    outcomes = fan_out(
+        partial(read_node, asked=asked, nonce=nonce, clock=clock, slow_node_seconds=slow_node_seconds, on_busy=on_busy)
+    )
     names = tuple((entry.name, entry.pve_name) for entry in entries)
     return RawFacts(cluster, taken_at, clock_limit, here, asked.sections, names, tuple(outcomes))
 
@@ -255,4 +331,5 @@ def _facts(
         agent=black_box.agent(answers),
         last_seen=black_box.last_seen(answers) if Section.BLACK_BOX in sections else None,
         host_key_known=health.host_key_known(answers),
+        load=load.highest(answers.load_samples),
     )

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from pvefleet.facts.ha import HaFacts
     from pvefleet.facts.health import HealthFacts
     from pvefleet.facts.held_run import HeldRun
+    from pvefleet.facts.load import Load
     from pvefleet.facts.machine import Machine
     from pvefleet.facts.mentions import Mentions
     from pvefleet.facts.next_boot import NextBoot
@@ -158,6 +159,8 @@ class NodeFacts:
     """Do the others know the machine by a host key that it has?"""
     fingerprint: ClusterFingerprint = UNSAID
     """Which cluster it is in."""
+    load: Load | None = None
+    """The highest load that was sampled during the poll; None if it is unknown, as in an older recording."""
 
     @property
     def read(self) -> bool:

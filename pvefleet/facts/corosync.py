@@ -25,7 +25,7 @@ from pvefleet.facts.cluster_facts import ConfFile
 from pvefleet.facts.health import ConfigTest
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.room import free_bytes
-from pvefleet.facts.sources import Answers, Source, read_once
+from pvefleet.facts.sources import Answers, Source, read_once, scaled
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +75,7 @@ QUORUM_SOURCES = (
     Source(
         "qdevice",
         f"grep -qs '^[[:space:]]*device[[:space:]]*[{{]' /etc/corosync/corosync.conf || exit {_NO_DEVICE}; "
-        "timeout -k 1 3 corosync-qdevice-tool -s",
+        f"timeout -k 1 {scaled(3)} corosync-qdevice-tool -s",
         5,
         quick=True,
     ),

@@ -9,9 +9,9 @@ from parsers.errors import ParseError
 from pvefleet.core.errors import NotUnderstood, Refused
 from pvefleet.core.node_name import node_name
 from pvefleet.facts import corosync, machine, pmxcfs
-from pvefleet.facts.cluster import FactsScript, NodeReading
+from pvefleet.facts.cluster import NodeReading, facts_script
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.sources import Answers, Source, compose, script_seconds
+from pvefleet.facts.sources import Answers, Source
 
 # Each node's file holds the keys by which the others know it.
 _HOST_KEYS = """\
@@ -31,7 +31,7 @@ SOURCES = (
     Source("host-keys", _HOST_KEYS, 2, needs_pmxcfs=True, quick=True),
     Source("bmc", _BMC, 4),
 )
-QUESTION = FactsScript(frozenset(), compose(SOURCES, pmxcfs.PROBE), script_seconds(SOURCES, pmxcfs.PROBE))
+QUESTION = facts_script(SOURCES)
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,10 +10,9 @@ from dataclasses import asdict, dataclass
 from parsers import pmxcfs_members
 from pvefleet.core.errors import NodeError
 from pvefleet.core.node import Node
-from pvefleet.core.remote_files import script
-from pvefleet.facts import pmxcfs
 from pvefleet.facts.black_box import PEERS
-from pvefleet.facts.sources import Answers, BrokenOff, Source, compose, decode, read_generated, script_seconds
+from pvefleet.facts.cluster import facts_script, read_node
+from pvefleet.facts.sources import Answers, Source, read_generated
 
 _SOURCES = (
     Source("members", read_generated("/etc/pve/.members"), 2, needs_pmxcfs=True, quick=True),
@@ -35,9 +34,8 @@ class Contact:
 def contacts(node: Node, nonce: str) -> dict[str, Contact]:
     """Return what *node* knows of each member, by name: from /etc/pve, or else from the agent's copy."""
     try:
-        said = script(node, compose(_SOURCES, pmxcfs.PROBE), nonce, timeout=script_seconds(_SOURCES, pmxcfs.PROBE))
-        answers = decode(said.stdout, nonce)
-    except (NodeError, BrokenOff):
+        answers = read_node(node, facts_script(_SOURCES), nonce=nonce, clock=lambda: 0.0).answers
+    except NodeError:
         return {}
     copy = _copied(answers.by_name["copy"].stdout)
     members = answers.read("members", "/etc/pve/.members", pmxcfs_members.read).value

@@ -10,21 +10,17 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from pvefleet.core.node import Outcome
-from pvefleet.facts import black_box, guest_configs, pmxcfs
-from pvefleet.facts.cluster import FactsScript, NodeReading, RawFacts
+from pvefleet.facts import black_box, guest_configs
+from pvefleet.facts.cluster import FactsScript, NodeReading, RawFacts, facts_script
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.section import Section
-from pvefleet.facts.sources import Answer, compose, script_seconds
+from pvefleet.facts.sources import Answer
 
 Readings = Sequence[Outcome[NodeReading]]
 
 _ALL, _PLACE = guest_configs.EVERYTHING.name, guest_configs.SOURCES[0].name
 
-QUESTION = FactsScript(
-    frozenset(),
-    compose([guest_configs.EVERYTHING], pmxcfs.PROBE),
-    script_seconds([guest_configs.EVERYTHING], pmxcfs.PROBE),
-)
+QUESTION = facts_script([guest_configs.EVERYTHING])
 """Asks one node for the configuration files of every node."""
 
 
@@ -46,9 +42,9 @@ def with_black_boxes(
     if not keepers or not silent:
         return look
     source = black_box.last_seen_source(silent)
-    for one in ask(keepers, FactsScript(frozenset(), compose([], source), script_seconds([], source))):
+    for one in ask(keepers, facts_script([], source)):
         if one.value is not None:
-            look = _with(look, one.node, one.value.answers.by_name)
+            look = _with(look, one.node, {source.name: one.value.answers.by_name[source.name]})
     return look
 
 

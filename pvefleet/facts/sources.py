@@ -2,6 +2,7 @@
 
 Every fragment has its own limit in seconds. One that does not end, not even after SIGKILL (a read from a hung
 /etc/pve can be unkillable), is left behind on the node and costs its limit once; the others' answers still arrive.
+The script also samples the node's load, before and after its sources.
 """
 
 from __future__ import annotations
@@ -9,12 +10,13 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache, partial
 from typing import TypeVar
 
 from parsers.errors import ParseError
 from pvefleet.core.remote_files import READ_WHOLE
+from pvefleet.facts import load
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
 
 T = TypeVar("T")
@@ -67,6 +69,11 @@ class Answer:
         return not self.skipped and (self.exit is None or self.exit in _TIMED_OUT)
 
 
+def scaled(seconds: int) -> str:
+    """Return shell text for a timeout inside a source, which grows with the node's load as the source's own does."""
+    return f"$(({seconds} * ${{slowdown:-1}}))"
+
+
 def read_once(path: str) -> str:
     """Return shell text that prints a file of the cluster file system as it is now, and of one version."""
     return f"{READ_WHOLE} if={shlex.quote(path)}"
@@ -83,18 +90,25 @@ def read_generated(path: str) -> str:
     )
 
 
-_HEAD = (
-    f"""\
+_HEAD = f"""\
 set -u
 umask 077
 ulimit -c 0
 ulimit -f {_MOST_BLOCKS}
 flood={_TOO_MUCH}
-"""
-    """\
 export LC_ALL=C.UTF-8 TZ=UTC
 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 nonce=$1
+{load.SAMPLE}\
+print_load() {{ printf '\\n@%s {load.NAME} 0\\n%s\\n@%s stderr\\n' "$nonce" "$load" "$nonce"; }}
+sample_load
+"""
+
+_DEFER = """\
+if [ -n "$busy" ]; then print_load; printf '\\n@%s end 0 0\\n' "$nonce"; exit; fi
+"""
+
+_RUNNER = """\
 began=$(date +%s.%N)
 d=$(mktemp -d /run/pvefleet.XXXXXXXX 2>/dev/null || mktemp -d) || exit 90
 watch=
@@ -117,7 +131,6 @@ skip() {
   for n in "$@"; do echo skipped >"$d/$n.rc"; echo "$n" >&3; done
 }
 """
-)
 
 _TAIL = """\
 (trap 'kill "$nap" 2>/dev/null; exit' TERM
@@ -128,6 +141,7 @@ while [ "$jobs" -gt 0 ] && read -r name <&3; do
   [ "$name" != deadline ] || break
   jobs=$((jobs - 1))
 done
+sample_load
 printf '\\n@%s stderr\\n' "$nonce" >"$d/stderr"
 set --
 for name in $names; do
@@ -142,6 +156,7 @@ done
 # Whoever asked may be gone: what was written here goes all the same.
 trap '' PIPE
 cat "$@"
+print_load
 printf '\\n@%s end %s %s\\n' "$nonce" "$began" "$(date +%s.%N)"
 """
 
@@ -149,20 +164,27 @@ _GRACE = 1.5
 """Seconds between the longest limit and giving up on a fragment that even SIGKILL does not end."""
 
 
-def compose(sources: Sequence[Source], probe: Source) -> str:
+def compose(sources: Sequence[Source], probe: Source, *, defer_if_busy: bool = False, slowdown: int = 1) -> str:
     """Return the script that runs *sources* side by side; its ``$1`` is the nonce that frames the answers.
 
     *probe* asks /etc/pve for a sign of life. It runs like any other source; those with ``needs_pmxcfs`` wait for it and
     are skipped unless it exits 0.
+
+    Args:
+        defer_if_busy: on a node that may be busy, start no source and report only the load.
+        slowdown: the factor for timeouts inside the sources; see :func:`scaled`.
     """
     everything = (probe, *sources)
     names = [source.name for source in everything]
-    if len(set(names)) != len(names) or not all(_NAME.match(name) for name in names):
+    if len(set(names) - {load.NAME}) != len(names) or not all(_NAME.match(name) for name in names):
         raise ValueError(f"source names must be unique and plain: {names}")
     free = [source for source in sources if not source.needs_pmxcfs]
     bound = [source for source in sources if source.needs_pmxcfs]
     lines = [
         _HEAD,
+        _DEFER if defer_if_busy else "",
+        _RUNNER,
+        f"export slowdown={slowdown}\n",
         f"names='{' '.join(names)}' jobs={len(names)} limit={script_seconds(sources, probe) - 1}\n",
     ]
     lines += [f"({job}) >/dev/null 2>&1 </dev/null &\n" for job in _jobs(free)]
@@ -181,6 +203,22 @@ def script_seconds(sources: Sequence[Source], probe: Source) -> float:
     free = max((source.seconds for source in sources if not source.needs_pmxcfs), default=0.0)
     bound = max((source.seconds for source in sources if source.needs_pmxcfs), default=0.0)
     return max(free, probe.seconds + bound) + 1 + _GRACE
+
+
+def extend_timeouts(
+    sources: Sequence[Source], probe: Source, *, slowdown: int, max_seconds: float
+) -> tuple[tuple[Source, ...], Source]:
+    """Return *sources* and *probe* with their timeouts multiplied by *slowdown*; no timeout gets shorter.
+
+    The probe and the sources that wait for it share *max_seconds*.
+    """
+
+    def extend(source: Source, cap: float) -> Source:
+        return replace(source, seconds=max(source.seconds, min(source.seconds * slowdown, cap)))
+
+    probe = extend(probe, max_seconds / 2)
+    after_probe = max_seconds - probe.seconds
+    return tuple(extend(source, after_probe if source.needs_pmxcfs else max_seconds) for source in sources), probe
 
 
 def _jobs(sources: Sequence[Source]) -> list[str]:
@@ -225,6 +263,11 @@ class Answers:
     ended: float
     missing: str = "an older recording does not hold it"
     """Why an answer is not among them."""
+
+    @property
+    def load_samples(self) -> bytes:
+        """The node's load samples; empty in a recording that has none."""
+        return self.by_name[load.NAME].stdout if load.NAME in self.by_name else b""
 
     def read(
         self,

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.sources import Answers, Source, scaled
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,17 +67,17 @@ local={_LOCAL}
 [ -d "$local/images" ] || local=
 files() {{
   # A share that is not mounted has no such folder, and must not pass for one without snapshots.
-  found=$(cd "$1/images" && timeout 5 find . -mindepth 2 -maxdepth 2 -printf '%P\\n') || return
+  found=$(cd "$1/images" && timeout {scaled(5)} find . -mindepth 2 -maxdepth 2 -printf '%P\\n') || return
   [ -n "$found" ] || return 0
   echo "$found" | sed 's/^/name\\t/'
   [ -z "$2" ] || return 0
   echo "$found" | {{ grep '\\.qcow2$' || :; }} | while read -r file; do
-    tags=$(timeout 5 qemu-img snapshot -U -l "$1/images/$file") || exit
+    tags=$(timeout {scaled(5)} qemu-img snapshot -U -l "$1/images/$file") || exit
     echo "$tags" | awk -v file="$file" 'NR > 2 {{print "inside\\t" file "\\t" $2}}'
   done
 }}
 logical() {{
-  found=$(timeout 5 lvs --noheadings -o lv_name ${{2:+-S "pool_lv=$2"}} "$1") || return
+  found=$(timeout {scaled(5)} lvs --noheadings -o lv_name ${{2:+-S "pool_lv=$2"}} "$1") || return
   echo "$found" | sed -n 's/^ *\\([^ ]\\)/name\\t\\1/p'
 }}
 ceph() {{
@@ -87,7 +87,7 @@ ceph() {{
   [ -z "$within" ] || set -- "$@" --namespace "$within"
   [ -z "$monitors" ] || set -- "$@" -m "$monitors"
   [ ! -r "$key" ] || set -- "$@" -n "client.$user" --keyring "$key"
-  found=$(timeout 5 rbd "$@" ls -l) || return
+  found=$(timeout {scaled(5)} rbd "$@" ls -l) || return
   echo "$found" | awk 'NR > 1 {{print "name\\t" $1}}'
 }}
 printf '%s\\n' "$config" | awk -v own="$own" -v implied="$local" '{_STORAGES}' |

@@ -51,8 +51,9 @@ LOGIN_HANGS = Kind(
     "login does not end",
     "sshd greets and then hangs before it has judged our key. A hung pmxcfs does that: root's "
     "authorized_keys is a link into /etc/pve, and reading it blocks.",
-    "On its console: systemctl restart pve-cluster. Once it is well, keep logins working: fab -H {subject} "
-    "node.prepare",
+    "An overloaded node looks the same: run top on its console, or raise connect_seconds in hosts.toml. If "
+    "the CPUs are idle, on its console: systemctl restart pve-cluster. Once it is well, keep logins working: fab -H "
+    "{subject} node.prepare",
 )
 
 KEY_FILE_UNUSABLE = Kind(
@@ -119,5 +120,15 @@ PEERS_KNOW_OLD_HOST_KEY = Kind(
     "It was reinstalled, or its keys were made anew. Replication, migration and consoles to it go by its "
     "ssh_known_hosts in /etc/pve alone, and fail.",
     "On {subject}: pvecm updatecerts",
+    acceptable=True,
+)
+
+NODE_OVERLOADED = Kind(
+    "NOD-W-0015",
+    "node is overloaded",
+    "The node has far more runnable tasks than CPUs, or stalls on memory, and some sources missed even their extended "
+    "timeouts. Everything that depends on them is unknown. The services behind them may be healthy.",
+    "Reduce the load, then check again; slow_node_seconds in hosts.toml caps the wait. To find the busiest "
+    "processes, on {subject}: ps -eo pcpu,pmem,stat,pid,comm --sort=-pcpu | head -n 15",
     acceptable=True,
 )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
@@ -15,7 +16,7 @@ from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.waiting import Waits
 
 if TYPE_CHECKING:
-    from pvefleet.facts.cluster import RawFacts
+    from pvefleet.facts.cluster import FactsScript, NodeReading, RawFacts
 
 T = TypeVar("T")
 
@@ -110,10 +111,10 @@ class Fleet:
         """Return what the nodes say now, undigested and as facts."""
         from pvefleet.facts import cluster, second_look
 
-        asked = cluster.question(*sections)
+        asked, cap = cluster.question(*sections), self.policy.slow_node_seconds
 
         def on_all(work: Callable[[Node], cluster.NodeReading]) -> Sequence[Outcome[cluster.NodeReading]]:
-            return self.fan_out(work, nodes=self.nodes, seconds=asked.seconds)
+            return self.fan_out(work, nodes=self.nodes, seconds=asked.max_seconds(cap))
 
         look = cluster.look_at(
             self.entries,
@@ -125,19 +126,32 @@ class Fleet:
             clock=self.environment.clock,
             clock_limit=self.policy.clock_skew_seconds,
             here=self.here,
+            slow_node_seconds=cap,
+            on_busy=self.waits.note_busy,
         )
         facts = cluster.assemble(look)
 
         def ask(names: Sequence[str], question: cluster.FactsScript) -> second_look.Readings:
-            def read(node: Node) -> cluster.NodeReading:
-                return cluster.read_node(node, question, nonce=self.environment.nonce(), clock=self.environment.clock)
-
-            nodes = [node for node in self.nodes if node.name in names]
-            return self.fan_out(read, nodes=nodes, seconds=question.seconds)
+            return self.read_nodes(question, [node for node in self.nodes if node.name in names])
 
         whole = second_look.complete(look, facts, lambda name, question: ask([name], question)[0])
         whole = second_look.with_black_boxes(whole, facts, ask)
         return whole, facts if whole is look else cluster.assemble(whole)
+
+    def read_nodes(self, question: FactsScript, nodes: Sequence[Node]) -> tuple[Outcome[NodeReading], ...]:
+        """Run a facts script on *nodes* in parallel, with timeouts that follow each node's load."""
+        from pvefleet.facts.cluster import read_node
+
+        cap = self.policy.slow_node_seconds
+        read = partial(
+            read_node,
+            asked=question,
+            nonce=self.environment.nonce(),
+            clock=self.environment.clock,
+            slow_node_seconds=cap,
+            on_busy=self.waits.note_busy,
+        )
+        return self.fan_out(read, nodes=nodes, seconds=question.max_seconds(cap))
 
     def close(self) -> None:
         """Close every connection."""

@@ -22,7 +22,7 @@ Keys = tuple[str, ...]
 
 _TOP_LINK = 7
 """corosync knows links 0 to 7."""
-_MOST = {"connect_seconds": MOST_SECONDS, "command_seconds": MOST_SECONDS, "poll_seconds": 5}
+_MOST = {"connect_seconds": MOST_SECONDS, "command_seconds": MOST_SECONDS, "poll_seconds": 5, "slow_node_seconds": 600}
 """The policy's numbers that have a limit of their own."""
 _NEVER = 1_000_000_000
 """Some 30 years: an age that means never."""

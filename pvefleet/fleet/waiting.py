@@ -21,12 +21,14 @@ class Waiting:
         answered: whose last answer is here. Who could not be reached is neither here nor in *awaited*.
         awaited: whose next answer is not here yet.
         sought: those that may be down, while signs of life are looked for.
+        busy: awaited nodes that are busy, each with its extended timeout in seconds.
     """
 
     asked: tuple[str, ...] = ()
     answered: tuple[str, ...] = ()
     awaited: tuple[str, ...] = ()
     sought: tuple[str, ...] = ()
+    busy: tuple[tuple[str, float], ...] = ()
 
 
 class Waits:
@@ -41,6 +43,7 @@ class Waits:
         self._answered: dict[str, bool] = {}
         self._awaited: Counter[str] = Counter()
         self._sought: Counter[str] = Counter()
+        self._busy: dict[str, float] = {}
 
     @contextmanager
     def answers(self, names: Sequence[str]) -> Iterator[Callable[[Outcome[Any]], None]]:
@@ -52,6 +55,7 @@ class Waits:
                 left[outcome.node] -= 1
                 self._awaited[outcome.node] -= 1
                 self._answered[outcome.node] = outcome.error is None
+                self._busy.pop(outcome.node, None)
 
         with self._lock:
             for name in names:
@@ -62,6 +66,11 @@ class Waits:
         finally:
             with self._lock:
                 self._awaited -= left
+
+    def note_busy(self, name: str, seconds: float) -> None:
+        """Note that a node is busy and is waited for up to *seconds*, until its next outcome."""
+        with self._lock:
+            self._busy[name] = seconds
 
     @contextmanager
     def signs_of_life(self, names: Sequence[str]) -> Iterator[None]:
@@ -84,4 +93,5 @@ class Waits:
             asked = tuple(self._answered)
             awaited = tuple(name for name in asked if self._awaited[name] > 0)
             answered = tuple(name for name in asked if self._answered[name] and name not in awaited)
-            return Waiting(asked, answered, awaited, sought)
+            busy = tuple((name, self._busy[name]) for name in awaited if name in self._busy)
+            return Waiting(asked, answered, awaited, sought, busy)

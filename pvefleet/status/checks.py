@@ -12,6 +12,7 @@ from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import Membership, Peer, in_no_cluster, membership
 from pvefleet.cluster.next_boot import kernel_findings
 from pvefleet.cluster.outside import outsiders
+from pvefleet.cluster.overload import is_starved
 from pvefleet.cluster.own_findings import own_findings
 from pvefleet.cluster.qdevice import qdevice_row
 from pvefleet.cluster.quorum import quorum_row
@@ -201,7 +202,7 @@ def _state(node: NodeFacts, members: Membership) -> NodeState:
         if members.seen_by(node.name):
             return NodeState.UNREACHED
         return NodeState.OFFLINE if members.partitions else NodeState.NOT_SEEN
-    if node.quorum.kind is ProblemKind.NOT_READ:
+    if node.quorum.kind is ProblemKind.NOT_READ or is_starved(node, node.quorum):
         return NodeState.NOT_SEEN
     if node.quorum.value is None:
         return NodeState.NOT_CLUSTERED if in_no_cluster(node) else NodeState.NO_COROSYNC
@@ -212,6 +213,8 @@ def _state(node: NodeFacts, members: Membership) -> NodeState:
 def _note(node: NodeFacts) -> str:
     if node.error is not None:
         return node.error.message
+    if is_starved(node, node.quorum) or is_starved(node, node.pmxcfs):
+        return "overloaded"
     if node.quorum.problem is not None:
         return "" if in_no_cluster(node) else node.quorum.problem.message
     if node.pmxcfs.problem is not None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from math import ceil
 
 from pvefleet.core.words import duration
 
@@ -13,7 +14,14 @@ _SOME = 2
 
 
 def waiting_line(
-    *, asked: int, answered: Sequence[str], awaited: Sequence[str], sought: Sequence[str], seconds: float, room: int
+    *,
+    asked: int,
+    answered: Sequence[str],
+    awaited: Sequence[str],
+    sought: Sequence[str],
+    seconds: float,
+    room: int,
+    busy: Sequence[tuple[str, float]] = (),
 ) -> str:
     """Return the line, in *room* columns; empty while nobody was asked.
 
@@ -21,15 +29,19 @@ def waiting_line(
         asked: how many nodes were; some may neither have answered nor be waited for any more.
         sought: nodes that may be down, and are looked for.
         seconds: the time that has gone by.
+        busy: awaited nodes that are busy, each with its extended timeout in seconds.
     """
-    text = ""
+    text, timeouts = "", dict(busy)
     for named in (_FEW, _SOME, 0) if asked <= _FEW else (_SOME, 0):
         parts = []
         if answered:
             parts.append(f"{', '.join(answered) if named == _FEW else f'{len(answered)} of {asked}'} answered")
-        if awaited:
-            parts.append(f"waiting for {_listed(awaited, named)}")
-        elif sought:
+        if others := [name for name in awaited if name not in timeouts]:
+            parts.append(f"waiting for {_listed(others, named)}")
+        if timeouts:
+            longest = duration(ceil(max(timeouts.values())))
+            parts.append(f"high load on {_listed(list(timeouts), named)}, waiting up to {longest}")
+        if sought and not awaited:
             parts.append(f"looking for signs of life of {_listed(sought, named)}")
         text = "; ".join(parts)
         if text and seconds >= 1:

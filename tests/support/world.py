@@ -61,6 +61,10 @@ class WorldNode:
     """Is it reached, and its answer cut short?"""
     overrides: dict[str, tuple[int, str, str]] = field(default_factory=dict)
     """Source name to exit, stdout, stderr: what a broken command would say instead."""
+    load: str = ""
+    """Its load sample: CPUs, load average, runnable tasks, CPU pressure, memory pressure. Empty: none is reported."""
+    delays: dict[str, float] = field(default_factory=dict)
+    """Source name to the seconds that it needs; it times out if the script allows less."""
 
 
 class World(UsualAnswers):
@@ -385,6 +389,12 @@ class World(UsualAnswers):
         return 0, f"{self.changed_at}.250000 {node.name} corosync[900]:   {said}\n", ""
 
 
+def _timeout_of(source: str, script: bytes) -> float:
+    """Return the timeout that *script* gives a source that runs as a job of its own; 0 for any other source."""
+    found = re.search(rf"\bjob {source} ([\d.]+) ".encode(), script)
+    return float(found[1]) if found else 0.0
+
+
 @dataclass
 class _Scripted:
     world: World
@@ -400,13 +410,18 @@ class _Scripted:
         nonce = argv[-1]
         names = re.search(rb"^names='([^']*)'", stdin, re.M)
         assert names, "not the facts script"
-        out = b""
+        out = f"\n@{nonce} load 0\n{node.load}\n\n@{nonce} stderr\n".encode() if node.load else b""
+        if node.load and b'[ -n "$busy" ]' in stdin and int(node.load.split()[2]) >= 2 * int(node.load.split()[0]):
+            return CommandResult(0, out + f"\n@{nonce} end 0 0\n".encode(), b"")
+        late = {source for source, seconds in node.delays.items() if seconds > _timeout_of(source, stdin)}
         # What needs pmxcfs is skipped by the script itself where the probe fails.
         every = [source for sources in cluster_facts.SOURCES.values() for source in sources]
         bound = {source.name for source in every if source.needs_pmxcfs}
         for source in names.group(1).decode().split():
-            if source in bound and node.pmxcfs in ("hung", "stopped"):
+            if source in bound and (node.pmxcfs in ("hung", "stopped") or "pmxcfs" in late):
                 status, text, said = "skipped", "", ""
+            elif source in late:
+                status, text, said = "124", "", ""
             else:
                 code, text, said = self.world.answer(self.name, source)
                 status = str(code)

@@ -53,3 +53,11 @@ def test_the_time_is_told_from_the_first_second_on() -> None:
         for seconds in (0.6, 1.2, 700)
     ]
     assert told == ["waiting for pve01", "waiting for pve01 (1 s)", "waiting for pve01 (11m)"]
+
+
+def test_a_busy_node_is_shown_with_its_extended_timeout() -> None:
+    shown = waiting_line(
+        asked=3, answered=["pve01"], awaited=PVE[1:3], sought=[], busy=[("pve02", 42.5)], seconds=9.0, room=100
+    )
+
+    assert shown == "pve01 answered; waiting for pve03; high load on pve02, waiting up to 43 s (9 s)"

@@ -1,0 +1,87 @@
+"""Overloaded nodes: one finding about the load replaces the findings about sources that timed out."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import fields, is_dataclass, replace
+from typing import Any
+
+from pvefleet.core.finding import Finding
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.load import Load
+from pvefleet.facts.observation import ProblemKind, Seen
+from pvefleet.findings.certificates import NO_CERTIFICATE_SERVED, OTHER_CERTIFICATE_SERVED
+from pvefleet.findings.ha import HA_AGENT_LOST_LOCK
+from pvefleet.findings.node import NODE_OVERLOADED
+from pvefleet.findings.pmxcfs import PMXCFS_APART, PMXCFS_READ_ONLY
+from pvefleet.findings.quorum import QDEVICE_NOT_CONNECTED
+from pvefleet.findings.replication import JOBS_DIFFER
+
+_ADVISE_A_RESTART = frozenset(
+    {
+        PMXCFS_APART,
+        PMXCFS_READ_ONLY,
+        HA_AGENT_LOST_LOCK,
+        JOBS_DIFFER,
+        QDEVICE_NOT_CONNECTED,
+        NO_CERTIFICATE_SERVED,
+        OTHER_CERTIFICATE_SERVED,
+    }
+)
+"""Faults that are reported on an overloaded node too, but whose usual fix restarts a cluster service."""
+
+
+def is_starved(node: NodeFacts, seen: Seen[Any]) -> bool:
+    """Check that *seen* is unknown because *node* is overloaded: it timed out, or the probe of /etc/pve did."""
+    kind = node.pmxcfs.kind if seen.kind is ProblemKind.SKIPPED else seen.kind
+    return kind is ProblemKind.TIMED_OUT and node.load is not None and node.load.is_overloaded
+
+
+def overload_findings(node: NodeFacts) -> Iterator[Finding]:
+    """Yield the finding about the load of *node*, if it is overloaded and a source timed out.
+
+    Every check gets an equal finding, which lists all of the node's unread sources.
+    """
+    if node.load is None or not node.load.is_overloaded:
+        return
+    unread = dict.fromkeys(seen.source for seen in _observations(node) if seen.kind is ProblemKind.TIMED_OUT)
+    if not unread:
+        return
+    evidence = [_describe(node.load), *(f"timed out: {source}" for source in unread)]
+    if node.pmxcfs.kind is ProblemKind.TIMED_OUT:
+        evidence.insert(1, "not read: all sources that need /etc/pve")
+    yield NODE_OVERLOADED.finding(node.name, f"{node.name} is overloaded and could not be read completely", evidence)
+
+
+def adjust_for_overload(facts: ClusterFacts, findings: Iterable[Finding]) -> Iterator[Finding]:
+    """Yield *findings* with one load finding per node, and without advice to restart a service under overload."""
+    overloaded = [node.name for node in facts.seen if node.load and node.load.is_overloaded]
+    reported: set[str] = set()
+    for finding in findings:
+        if finding.code == NODE_OVERLOADED:
+            if finding.subject not in reported:
+                reported.add(finding.subject)
+                yield finding
+            continue
+        # The subject of JOBS_DIFFER is the cluster, and any overloaded node may be the one that lags.
+        nodes = [name for name in overloaded if finding.code == JOBS_DIFFER or name == finding.subject]
+        if nodes and finding.code in _ADVISE_A_RESTART:
+            yield replace(finding, fix=NODE_OVERLOADED.finding(nodes[0], finding.message).fix)
+        else:
+            yield finding
+
+
+def _describe(load: Load) -> str:
+    cpus = f"{load.cpus} CPU{'' if load.cpus == 1 else 's'}"
+    parts = [f"load average {load.average:.1f}", f"{load.runnable} runnable tasks on {cpus}"]
+    pressures = {"CPU": load.cpu_pressure, "memory": load.memory_pressure}
+    return ", ".join([*parts, *(f"{name} pressure {share:.0f}%" for name, share in pressures.items() if share)])
+
+
+def _observations(record: object) -> Iterator[Seen[Any]]:
+    """Yield every observation in *record* and in the records of its sections."""
+    if isinstance(record, Seen):
+        yield record
+    elif is_dataclass(record):
+        for field in fields(record):
+            yield from _observations(getattr(record, field.name))
