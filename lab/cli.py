@@ -54,6 +54,7 @@ _HELP = {
     "seconds": "how much its date is ahead, or behind if negative",
     "package": "a Debian package's name",
     "milliseconds": "the round trip that its ping shows",
+    "delay": "seconds that each status command waits; 0 ends the fault",
 }
 
 
@@ -164,6 +165,8 @@ def _faults(row: dict[str, Any]) -> list[str]:
     if row.get("bmc", "ok") != "ok":
         faults.append(f"BMC: {row['bmc']}")
     faults += [f"without {package}" for package in row["uninstalled"]]
+    if row["delay"]:
+        faults.append(f"slow by {row['delay']:g} s")
     if row["date_skew"]:
         faults.append(f"date {row['date_skew']:+g} s, made up")
     if row["ping_ms"] is not None:
@@ -340,6 +343,16 @@ def latency(_c: Context, node: str, milliseconds: str = "", state: str = DEFAULT
     print(f"ping on {node} shows {shown}")
 
 
+@_lab_task
+def slow(_c: Context, node: str, delay: str = "5", state: str = DEFAULT_STATE) -> None:
+    """
+    Make a node report an overload and answer --delay S seconds late, 5 by default; 0 undoes it.
+    """
+    seconds = _decimal(delay, "--delay")
+    Lab.attach(Path(state)).slow(node, seconds)
+    print(f"{node} reports an overload and answers {seconds:g} s late" if seconds else f"{node} is no longer slow")
+
+
 def demo_task(command: Sequence[str], folder: Callable[[], Path]) -> Any:
     """Return the task ``demo``, which starts the tool by *command*, and has its lab in that folder."""
 
@@ -373,6 +386,7 @@ _TASKS = (
     bmc,
     skew,
     latency,
+    slow,
 )
 ns = Collection("lab")
 for _task in _TASKS:

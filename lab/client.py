@@ -261,6 +261,10 @@ class Lab:
         """Have a node's `ping`, and nothing else, show this round trip; None ends it."""
         self._disturb("latency", node=node, milliseconds=milliseconds)
 
+    def slow(self, node: str, seconds: float) -> None:
+        """Make a node report an overload and delay its status commands by *seconds*; 0 ends the fault."""
+        self._disturb("slow", node=node, seconds=seconds)
+
     def uninstall(self, node: str, package: str) -> None:
         """Take a Debian package, such as ``corosync-qdevice``, off a node."""
         self._disturb("uninstall", node=node, package=package)
@@ -308,6 +312,8 @@ class Lab:
                 self.bmc_fault(name, "ok")
             for package in row["uninstalled"]:
                 self.install(name, package)
+            if row["delay"]:
+                self.slow(name, 0.0)
             if row["date_skew"]:
                 self.skew(name, 0.0)
             if row["ping_ms"] is not None:

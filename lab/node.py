@@ -14,7 +14,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from lab import mounts, network
+from lab import load, mounts, network
 
 INIT = ("/usr/bin/python3", "/usr/lib/pvelab/main.py", "init")
 ENVIRONMENT = {
@@ -54,6 +54,7 @@ def main() -> None:
 def _mount_all(root: Path) -> None:
     """Mount what every machine has of its own: /proc, /sys, /dev, /run, /tmp."""
     mounts.mount("proc", root / "proc", mounts.MS_NOSUID | mounts.MS_NODEV | mounts.MS_NOEXEC)
+    load.mount(root)
     mounts.mount("sysfs", root / "sys", mounts.MS_RDONLY | mounts.MS_NOSUID | mounts.MS_NODEV | mounts.MS_NOEXEC)
     dev = root / "dev"
     mounts.mount("tmpfs", dev, mounts.MS_NOSUID, "mode=755,size=64k")

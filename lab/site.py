@@ -11,7 +11,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
-from lab import bmc, lies, packages
+from lab import bmc, lies, load, packages
 from lab.errors import LabError
 from lab.forward import Forwarder
 from lab.machine import Machine
@@ -89,6 +89,7 @@ class Site:
             self.bmc_fault,
             self.skew,
             self.latency,
+            self.slow,
             self.uninstall,
             self.install,
         )
@@ -132,6 +133,7 @@ class Site:
             "cut": list(self._switch.cut_links(spec)),
             "outside_cut": list(self._forwarder.cut_links(spec.name)),
             "hung": machine.hung,
+            "delay": load.delay(machine.root),
             "uninstalled": list(packages.removed(machine.root)),
             **asdict(lies.told(machine.root)),
         }
@@ -192,6 +194,11 @@ class Site:
         root = self.machine(node).root
         with self.changing:
             lies.tell(root, replace(lies.told(root), ping_ms=milliseconds))
+
+    def slow(self, node: str, seconds: float) -> None:
+        """Make a node report an overload and delay its status commands; 0 ends the fault."""
+        with self.changing:
+            load.set_delay(self.machine(node).root, seconds)
 
     def uninstall(self, node: str, package: str) -> None:
         """Take a Debian package off a node."""
