@@ -106,10 +106,13 @@ def judged(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def may_stop(facts: ClusterFacts, *, node: str) -> Verdict:
     """Does Ceph say that it can do without the OSDs and the monitor of *node*? Takes facts with CEPH_STOP."""
-    known = judged(facts, node=node)
-    if not known.met or not runs_on(facts, node):
-        return known
-    stop = next(one.ceph_stop for one in facts.seen if one.name == node)
+    verdict = not_refused(facts, node=node)
+    return judged(facts, node=node) if verdict.met else verdict
+
+
+def not_refused(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Check that none of Ceph's answers refuses to stop *node*. A missing answer does not hide another one."""
+    stop = next((seen.ceph_stop for seen in facts.seen if seen.name == node), None)
     osds = stop.osds.value if stop and stop.osds else None
     if osds is not None and osds.unknown_pgs:
         return unmet(f"Ceph does not know the state of {count(osds.unknown_pgs, 'placement group')}")

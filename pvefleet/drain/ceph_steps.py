@@ -61,11 +61,11 @@ def findings(facts: ClusterFacts, nodes: Sequence[str]) -> Iterator[Finding]:
     """Yield what Ceph says against *nodes* going down one after another, and those of which it says nothing."""
     yield from ceph_health.standing_findings(facts)
     for node in nodes:
-        known, verdict = ceph_health.judged(facts, node=node), ceph_health.may_stop(facts, node=node)
-        if not known.met:
-            yield NODE_HAS_CEPH.finding(node, f"whether Ceph can do without {node} is not known", [known.why])
-        elif not verdict.met:
+        known, verdict = ceph_health.judged(facts, node=node), ceph_health.not_refused(facts, node=node)
+        if not verdict.met:
             yield CEPH_NEEDS_NODE.finding(node, verdict.why)
+        elif not known.met:
+            yield NODE_HAS_CEPH.finding(node, f"whether Ceph can do without {node} is not known", [known.why])
 
 
 def before(facts: ClusterFacts, nodes: Collection[str]) -> CephBefore | None:
@@ -165,7 +165,8 @@ def may_go(node: str, *, accepted: Collection[str] = ()) -> tuple[Check, ...]:
 
 def spared_by_ceph(facts: ClusterFacts, *, node: str, accepted: frozenset[str]) -> Verdict:
     """Can Ceph do without *node*, by its own word? Its silence may be accepted, its no never."""
-    return MET if _accepted(facts, node, accepted) else ceph_health.may_stop(facts, node=node)
+    check = ceph_health.not_refused if _accepted(facts, node, accepted) else ceph_health.may_stop
+    return check(facts, node=node)
 
 
 def back(ceph: CephBefore | None) -> tuple[Check, ...]:
