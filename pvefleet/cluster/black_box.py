@@ -19,11 +19,25 @@ _STALE = 1800.0
 
 def remembered(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield for each node that cannot tell of its guests the newest that any black box has of it."""
-    kept = [(one, holder) for holder in facts.seen if holder.last_seen for one in holder.last_seen.value or ()]
+    for name, (last, holder) in _newest_records(facts).items():
+        yield _knew(name, last, holder)
+
+
+def last_seen_guests(facts: ClusterFacts, node: str) -> dict[int, LastGuest]:
+    """Return the guests that the newest black box record lists for *node*. Empty if there is no record."""
+    record = _newest_records(facts).get(node)
+    return {guest.vmid: guest for guest in record[0].guests} if record else {}
+
+
+def _newest_records(facts: ClusterFacts) -> dict[str, tuple[LastSeen, NodeFacts]]:
+    """Return the newest record of each node, and the node whose black box holds it."""
+    kept = [(last, holder) for holder in facts.seen if holder.last_seen for last in holder.last_seen.value or ()]
     ours = [pair for pair in kept if not in_another(read_fingerprint(pair[0].fingerprint), facts.fingerprint)]
-    for node in facts.nodes:
-        if its := [pair for pair in ours if pair[0].node == node.pve_name]:
-            yield _knew(node.name, *max(its, key=lambda pair: pair[0].at))
+    return {
+        node.name: max(records, key=lambda pair: pair[0].at)
+        for node in facts.nodes
+        if (records := [pair for pair in ours if pair[0].node == node.pve_name])
+    }
 
 
 def agent_findings(facts: ClusterFacts) -> Iterator[Finding]:

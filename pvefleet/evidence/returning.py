@@ -18,10 +18,10 @@ from collections.abc import Collection, Iterator
 from datetime import datetime
 from typing import Any
 
-from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster import expected_votes as expected
 from pvefleet.cluster.run import RunState
 from pvefleet.cluster.standing_checks import cluster_conf
+from pvefleet.cluster.unreplicated import displaced_guests, overwrite_cause
 from pvefleet.core.finding import Finding
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.words import count
@@ -199,37 +199,24 @@ def last_report(facts: ClusterFacts, pve_name: str) -> int | None:
 
 
 def _overwritten(facts: ClusterFacts, entry: NodeEntry) -> Iterator[Finding]:
-    """Yield the guests whose next copy goes to the node for the first time from where they are now.
-
-    A migration takes the state of the guest's jobs along. Who came without it, by HA or by hand, has left the last
-    writes behind.
-    """
-    speaker = next(
-        (node for node in facts.seen if _quorate(node) and node.replication and node.guests_owned.value), None
-    )
-    if speaker is None or speaker.replication is None or speaker.guests_owned.value is None:
-        return
-    file, nodes = speaker.replication.jobs.value, {node.pve_name: node for node in facts.nodes}
-    owners = {guest.vmid: guest.node for guest in speaker.guests_owned.value.guests}
+    """Yield the guests whose unreplicated data on the node a replication or an HA failback would overwrite."""
     unread: dict[str, list[str]] = {}
-    for job in file.jobs if file else ():
-        owner = owners.get(job.guest, entry.pve_name)
-        if job.disabled or job.remove_job or owner == entry.pve_name or _copies_to(job, owner) != entry.pve_name:
+    for guest in displaced_guests(facts, entry.name):
+        job = guest.job
+        if not guest.at_risk:
             continue
-        node = nodes.get(owner)
-        states = node.replication.states.value if node and node.replication else None
-        if states is None:
-            unread.setdefault(node.name if node else owner, []).append(job.id)
-        elif not any(one.last_sync for one in states if (one.guest, one.target) == (job.guest, entry.pve_name)):
-            yield WRITES_NOBODY_ELSE_HAS.finding(
-                str(job.guest),
-                f"once {entry.name} is back, replication overwrites what guest {job.guest} wrote there last",
-                [f"{job.id} has never run from {node.name if node else owner}"],
-                fix="Keep it: fab replication.disable {job}. To give it up: fab node.power {node} on --accept "
-                "FOV-W-0020:{subject}='why'",
-                job=job.id,
-                node=entry.name,
-            )
+        if not guest.confirmed:
+            unread.setdefault(guest.owner, []).append(job.id)
+            continue
+        keep = "fab runbook.run lost-node --set node={node}" if guest.fails_back else "fab replication.disable {job}"
+        yield WRITES_NOBODY_ELSE_HAS.finding(
+            str(job.guest),
+            f"once {entry.name} is back, replication overwrites what guest {job.guest} wrote there last",
+            [f"{job.id} has never run from {guest.owner}", *([overwrite_cause(guest)] if guest.fails_back else [])],
+            fix=f"Keep it: {keep}. To give it up: fab node.power {{node}} on --accept FOV-W-0020:{{subject}}='why'",
+            job=job.id,
+            node=entry.name,
+        )
     for name, jobs in unread.items():
         yield MEMBER_UNREAD.finding(
             name,
@@ -239,11 +226,6 @@ def _overwritten(facts: ClusterFacts, entry: NodeEntry) -> Iterator[Finding]:
             "FOV-W-0024:{subject}='why'",
             node=entry.name,
         )
-
-
-def _copies_to(job: ReplicationJob, owner: str) -> str:
-    """Return where the next run writes to: the scheduler turns a job round that leads to where its guest is now."""
-    return job.source if job.source and job.target == owner else job.target
 
 
 def _quorate(node: NodeFacts) -> bool:

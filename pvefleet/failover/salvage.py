@@ -7,10 +7,11 @@ snapshot or a clone would not do: what is received replaces the volume with all 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import ClassVar
 
+from pvefleet.cluster.unreplicated import displaced_guests
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -24,7 +25,7 @@ from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_list import universe
 from pvefleet.guests.last_copy import lacking_disks
 from pvefleet.guests.replica_tail import Pool, copied_volumes, pool_of, tails_between
-from pvefleet.guests.replication_jobs import copies_to, view_of_record
+from pvefleet.guests.replication_jobs import copies_to, known_view, view_of_record
 from pvefleet.guests.selector import parse, select
 from pvefleet.replication.replication_steps import COPY_READS
 
@@ -60,13 +61,17 @@ def leftovers(facts: ClusterFacts, node: str, selector: str) -> tuple[Leftover, 
     pools = {one.name: pool_of(facts, one.name) for one in facts.seen}
     # A job that was deleted meanwhile, or names no source, leaves the old disks there all the same.
     leading = {job.guest: job.id for job in view.jobs if copies_to(view, job) == node}
+    # HA leaves the job of a recovered guest enabled. The guest did run on the node, so even a small write counts.
+    displaced = {guest.job.id for guest in displaced_guests(facts, node)}
+    jobs = tuple(replace(job, disabled=True) if job.id in displaced else job for job in view.jobs)
+    strict = replace(view, jobs=jobs)
     found: list[Leftover] = []
     for vmid, (owner, _) in sorted((view.guests or {}).items()):
         theirs = pools.get(owner)
         # Without disks of its own the guest has no last writes there, but its last data: that keeps its name.
         if vmid not in chosen or owner == node or theirs is None or lacking_disks(facts, vmid):
             continue
-        if tails_between(view, leading.get(vmid, f"{vmid}-0"), (owner, theirs), (node, pool)):
+        if tails_between(strict, leading.get(vmid, f"{vmid}-0"), (owner, theirs), (node, pool)):
             volumes = copied_volumes(vmid, view.configs[vmid], view.storages).values()
             found += [_leftover(vmid, dataset, pool) for dataset in volumes if dataset in pool.datasets]
     return tuple(found)
@@ -86,6 +91,26 @@ def _unread(facts: ClusterFacts) -> str:
         if not seen or any(one.problem and one.kind is not ProblemKind.ABSENT for one in seen):
             return node.name
     return ""
+
+
+def _require_sources(facts: ClusterFacts, node: str, selector: str) -> None:
+    """Refuse if a selected guest has volumes on *node* that cannot be compared with those on its owner."""
+    view, pool = known_view(facts), pool_of(facts, node)
+    if view.storages is None or view.guests is None:
+        missing = "storage.cfg" if view.storages is None else "the guest list"
+        raise Refused(f"cannot look for unreplicated data on {node}: {missing} was not read", hint="fab cluster.check")
+    chosen = frozenset(select(parse(selector), universe(facts, guest_inventory(facts))).vmids)
+    readable = {other.name for other in facts.seen if pool_of(facts, other.name)}
+    for job in view.jobs if pool else ():
+        owner = view.node_of(job.guest)
+        if job.guest not in chosen or owner in ("", node) or copies_to(view, job) != node:
+            continue
+        if job.guest not in view.configs or owner not in readable:
+            missing = "its configuration" if owner in readable else owner
+            raise Refused(
+                f"cannot check guest {job.guest} for unreplicated data on {node}: {missing} was not read",
+                hint=f"try again, or exclude the guest: fab guest.salvage {node} --guests {selector},-{job.guest}",
+            )
 
 
 def set_aside(facts: ClusterFacts, *, node: str, volumes: Sequence[Leftover]) -> Verdict:
@@ -159,6 +184,7 @@ class Salvage(Procedure[Premise]):
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return the volumes."""
+        _require_sources(facts, self.node, self.guests)
         volumes = leftovers(facts, self.node, self.guests)
         if not volumes:
             if unread := _unread(facts):

@@ -218,3 +218,13 @@ DISKS_GONE_COPIES_LEFT = Kind(
     "failed or was not imported. What other nodes have is all that is left of the guest's data.",
     "Where the disks are gone for good: fab guest.switchover --guests {subject} --to {node}",
 )
+
+POWER_ON_OVERWRITES_DATA = Kind(
+    "REP-W-0027",
+    "powering the node on would overwrite unreplicated data",
+    "These guests were recovered from replicas. The data that they wrote after their last replication exists only on "
+    "the offline node. The next replication to that node overwrites it, and so does an HA failback, even if the "
+    "replication job is disabled.",
+    "Keep {subject} powered off until the jobs are disabled and HA failback is suspended. The runbook does both: fab "
+    "runbook.run lost-node --set node={subject}",
+)

@@ -25,6 +25,7 @@ from pvefleet.cluster.replication import (
     ReplicationSummary,
 )
 from pvefleet.cluster.report_fields import by_severity, cluster_name, common
+from pvefleet.cluster.unreplicated import power_on_findings
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -224,6 +225,7 @@ def _findings(
         [
             *file_findings(facts, members, view),
             *source_findings(facts),
+            *power_on_findings(facts),
             *job_findings(view, rows, rpo_seconds=rpo_seconds),
             *configuration_findings(view),
             *cover_findings(view, ha, held(ha) if ha else {}, facts.cluster or facts.here or "cluster"),

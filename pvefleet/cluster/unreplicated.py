@@ -1,0 +1,169 @@
+"""Which guests left unreplicated data on a node, and what would overwrite that data when the node returns.
+
+A migration transfers the state of a guest's replication jobs to the new node. A guest that HA recovered, or whose
+configuration was moved, arrives without that state. Its job back to the old node has therefore never succeeded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from parsers.ha_groups_cfg import HaGroup
+from parsers.ha_resources_cfg import HaResource
+from parsers.ha_rules_cfg import HaRule
+from parsers.replication_cfg import ReplicationJob
+from pvefleet.cluster.black_box import last_seen_guests
+from pvefleet.cluster.ha_view import HaView, ha_view
+from pvefleet.cluster.membership import membership
+from pvefleet.core.finding import Finding
+from pvefleet.core.words import listed
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.findings.replication import POWER_ON_OVERWRITES_DATA
+
+
+@dataclass(frozen=True, slots=True)
+class DisplacedGuest:
+    """A guest whose next replication to a node would be the first one from its current owner.
+
+    Attributes:
+        job: the replication job that leads to the node.
+        owner: the node that has the guest now, by its name in hosts.toml.
+        confirmed: False if the owner's job state was not read and no other source shows that the guest has moved.
+        new_job: the owner has no replication snapshot of the guest, so it did not start the guest from a replica.
+        fails_back: HA would migrate the guest to the node. A migration uses the job even if the job is disabled.
+    """
+
+    job: ReplicationJob
+    owner: str
+    confirmed: bool
+    new_job: bool
+    fails_back: bool
+
+    @property
+    def at_risk(self) -> bool:
+        """Whether the node's return would overwrite the guest's old volumes there."""
+        return self.fails_back or not self.job.disabled
+
+
+def displaced_guests(facts: ClusterFacts, node: str) -> Iterator[DisplacedGuest]:
+    """Yield the guests that may have unreplicated data on *node*. *facts* hold REPLICATION and HA."""
+    nodes = {other.pve_name: other for other in facts.nodes}
+    target = next(other.pve_name for other in facts.nodes if other.name == node)
+    jobs, owners = _jobs_and_owners(facts)
+    leading = [job for job in jobs if not job.remove_job and _leads_to(job, owners.get(job.guest, target), target)]
+    if not leading:
+        return
+    ha, remembered = ha_view(facts, membership(facts)), last_seen_guests(facts, node)
+    resources = {resource.vmid: resource for resource in (ha.resources or {}).values()}
+    synced = {name: _synced_guests(other, target) for name, other in nodes.items()}
+    replicated = {name: _guests_with_snapshots(other) for name, other in nodes.items()}
+    for job in leading:
+        owner = owners[job.guest]
+        done, held = synced.get(owner), replicated.get(owner)
+        not_reversed = job.source == target
+        if done is not None and job.guest in done and not not_reversed:
+            continue
+        name = nodes[owner].name if owner in nodes else owner
+        was_there = not_reversed or job.guest in remembered
+        yield DisplacedGuest(
+            job=job,
+            owner=name,
+            confirmed=done is not None or was_there,
+            new_job=held is not None and job.guest not in held and not was_there,
+            fails_back=job.guest in resources and _fails_back(ha, resources[job.guest], name, node),
+        )
+
+
+def power_on_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield a finding for each offline node whose return would overwrite unreplicated data."""
+    members = membership(facts)
+    for node in facts.nodes:
+        if node.read or members.seen_by(node.name):
+            continue
+        guests = [
+            guest
+            for guest in displaced_guests(facts, node.name)
+            if guest.confirmed and guest.at_risk and not guest.new_job
+        ]
+        if guests:
+            vmids = listed([str(guest.job.guest) for guest in guests])
+            noun = "guest" if len(guests) == 1 else "guests"
+            message = f"powering {node.name} on would overwrite the unreplicated data of {noun} {vmids}"
+            yield POWER_ON_OVERWRITES_DATA.finding(node.name, message, [overwrite_cause(guest) for guest in guests])
+
+
+def overwrite_cause(guest: DisplacedGuest) -> str:
+    """Describe what would overwrite the guest's old volumes."""
+    causes = [] if guest.job.disabled else [f"job {guest.job.id} is enabled"]
+    if guest.fails_back:
+        causes.append("HA would fail the guest back, which replicates even with a disabled job")
+    return f"guest {guest.job.guest} is now on {guest.owner}: {', and '.join(causes)}"
+
+
+def failback_group(ha: HaView, resource: HaResource) -> HaGroup | None:
+    """Return the HA group whose ``nofailback`` setting applies to the resource, if there is one."""
+    return (ha.groups or {}).get(resource.group or "")
+
+
+def failback_enabled(ha: HaView, resource: HaResource) -> bool:
+    """Whether HA may migrate the resource when a preferred node returns."""
+    if resource.state == "ignored":
+        return False
+    if group := failback_group(ha, resource):
+        return not group.nofailback
+    return ha.all_know_rules is not False and resource.failback is not False
+
+
+def _fails_back(ha: HaView, resource: HaResource, owner: str, node: str) -> bool:
+    """Whether a group or rule of the resource, or of a resource that it is kept together with, prefers *node*."""
+    if not failback_enabled(ha, resource):
+        return False
+    if group := failback_group(ha, resource):
+        return _priority(group, node) > _priority(group, owner)
+    rules = [rule for rule in ha.rules or () if not rule.disabled]
+    together = {resource.sid}
+    for rule in rules:
+        if rule.type == "resource-affinity" and rule.affinity == "positive" and resource.sid in rule.resources:
+            together.update(rule.resources)
+    return any(
+        _priority(rule, node) > _priority(rule, owner)
+        for rule in rules
+        if rule.type == "node-affinity" and not together.isdisjoint(rule.resources)
+    )
+
+
+def _priority(rule: HaGroup | HaRule, node: str) -> int:
+    priorities = {name: priority or 0 for name, priority in rule.nodes}
+    if isinstance(rule, HaRule) and rule.affinity == "negative":
+        return -1 if node in priorities else 0
+    return priorities.get(node, -1)
+
+
+def _jobs_and_owners(facts: ClusterFacts) -> tuple[tuple[ReplicationJob, ...], dict[int, str]]:
+    """Return the jobs and each guest's owner, as the quorate nodes report them."""
+    quorate = [node for node in facts.seen if node.quorum.value and node.quorum.value.quorate]
+    file = next(
+        (node.replication.jobs.value for node in quorate if node.replication and node.replication.jobs.value), None
+    )
+    owned = next((node.guests_owned.value for node in quorate if node.guests_owned.value), None)
+    return file.jobs if file else (), {guest.vmid: guest.node for guest in owned.guests} if owned else {}
+
+
+def _leads_to(job: ReplicationJob, owner: str, target: str) -> bool:
+    # The scheduler reverses a job whose target has become the guest's owner.
+    return owner != target and (job.source if job.source and job.target == owner else job.target) == target
+
+
+def _synced_guests(node: NodeFacts, target: str) -> frozenset[int] | None:
+    states = node.replication.states.value if node.replication else None
+    if states is None:
+        return None
+    return frozenset(state.guest for state in states if state.target == target and state.last_sync)
+
+
+def _guests_with_snapshots(node: NodeFacts) -> frozenset[int] | None:
+    held = node.replication.held.value if node.replication else None
+    if held is None:
+        return None
+    return frozenset(int(snapshot.name.removeprefix("__replicate_").partition("-")[0]) for snapshot in held)
