@@ -4,6 +4,7 @@ from pvefleet.app.task import fleet
 
 _NAME = {"name": "The runbook's name, or its file."}
 _SET = {"set": "A parameter: NAME=VALUE. Repeatable."}
+_ACCEPT = {"accept": "Continue without a source that did not answer: CODE[:NODE]=REASON. Repeatable."}
 _LANGUAGE = {"language": "en or fr; default: that of the environment."}
 
 
@@ -22,33 +23,35 @@ def list_(c, language=""):
     return list_runbooks(c.fleet, language)
 
 
-@fleet(names=("name",), reads=True, iterable=("set",), help=_NAME | _SET | _LANGUAGE)
-def show(c, name, set, language=""):
+@fleet(names=("name",), reads=True, iterable=("set", "accept"), help=_NAME | _SET | _ACCEPT | _LANGUAGE)
+def show(c, name, set, accept, language=""):
     """Show a runbook, filled in for this cluster.
 
     Each step with its command, and the native ones that it stands for.
+    Exit codes: 0 shown, 4 a source that the runbook depends on did not answer.
 
       fab runbook.show lost-node --set node=pve02
     """
     from pvefleet.runbooks.command import show as filled
 
-    return filled(c.fleet, name, settings=set, language=language)
+    return filled(c.fleet, name, settings=set, language=language, accept=accept)
 
 
 @fleet(
     names=("name",),
     wakes=True,
     follows=True,
-    iterable=("set",),
+    iterable=("set", "accept"),
     help=_NAME
     | _SET
+    | _ACCEPT
     | _LANGUAGE
     | {
         "plan": "Print the plan and end: 0 it would run, 3 not.",
         "yes": "Answer its commands' plain questions with yes.",
     },
 )
-def run(c, name, set, language="", plan=False, yes=False):
+def run(c, name, set, accept, language="", plan=False, yes=False):
     """Follow a runbook, step by step.
 
     Each change shows its own plan and asks. A step for a person waits until it is
@@ -62,23 +65,31 @@ def run(c, name, set, language="", plan=False, yes=False):
     from pvefleet.app.change import ChangeOptions
     from pvefleet.runbooks.run_command import run as follow
 
-    options = ChangeOptions(plan=plan, yes=yes, as_json=c.as_json)
+    options = ChangeOptions(plan=plan, yes=yes, accept=tuple(accept), as_json=c.as_json)
     return follow(c.fleet, c.commands, name, settings=set, language=language, options=options)
 
 
-@fleet(name="print", names=("name",), reads=True, pages=True, iterable=("set",), help=_NAME | _SET | _LANGUAGE)
-def print_(c, name, set, language=""):
+@fleet(
+    name="print",
+    names=("name",),
+    reads=True,
+    pages=True,
+    iterable=("set", "accept"),
+    help=_NAME | _SET | _ACCEPT | _LANGUAGE,
+)
+def print_(c, name, set, accept, language=""):
     """Print a runbook for when nothing else runs.
 
     As Markdown or as one page, with this cluster's names, addresses and native
     commands. One that is about a node comes once for each, unless one is set.
+    Exit codes: 0 printed, 4 a source that the runbook depends on did not answer.
 
       fab runbook.print lost-node --html > lost-node.html
       fab runbook.print split-brain --language fr
     """
     from pvefleet.runbooks.command import paper
 
-    return paper(c.fleet, name, settings=set, language=language)
+    return paper(c.fleet, name, settings=set, language=language, accept=accept)
 
 
 @fleet(names=("name",), connects=False, help=dict(_NAME))

@@ -12,7 +12,7 @@ from pvefleet.runbooks.filled import Setting
 from pvefleet.runbooks.filling import is_for
 from pvefleet.runbooks.parameters import Resolved, resolve
 from pvefleet.runbooks.report import RunbookRow
-from pvefleet.runbooks.runbook import Runbook
+from pvefleet.runbooks.runbook import ParameterKind, Runbook
 from pvefleet.runbooks.templates import Templates
 
 OF_THE_PAST = (LINK_FLAPPED, RETRANSMITS)
@@ -31,7 +31,18 @@ def fitting(runbook: Runbook, templates: Templates, findings: Sequence[Finding])
     """Return the findings for which a runbook is offered."""
     if not is_for(runbook, templates) or any(one.code.startswith(runbook.unless) for one in findings):
         return ()
-    return tuple(one for one in findings if one.code.startswith(runbook.fits))
+    shares = tuple(
+        code
+        for parameter in runbook.parameters
+        if parameter.kind is ParameterKind.NETWORK_STORAGE
+        for code in parameter.codes
+    )
+    return tuple(
+        finding
+        for finding in findings
+        if finding.code.startswith(runbook.fits)
+        and not (finding.code.startswith(shares) and finding.subject in templates.values["other_storages"])
+    )
 
 
 def row(runbook: Runbook, templates: Templates, findings: Sequence[Finding], *, own: bool) -> tuple[Rank, RunbookRow]:
@@ -64,7 +75,7 @@ def _nodes(finding: Finding, values: Mapping[str, Any]) -> set[str]:
     return about.get(finding.subject.partition("/")[0], set())
 
 
-def run_line(runbook: Runbook, resolved: Resolved, given: Iterable[str] = ()) -> str:
+def run_line(runbook: Runbook, resolved: Resolved, given: Iterable[str] = (), accept: Iterable[str] = ()) -> str:
     """Return the command that runs it: with what is *given*, what findings have said, and what is still to be said."""
     named = {*given, *(one.name for one in runbook.parameters if one.codes)}
 
@@ -72,4 +83,5 @@ def run_line(runbook: Runbook, resolved: Resolved, given: Iterable[str] = ()) ->
         return f"{one.name}={one.value or next(iter(resolved.choices.get(one.name, ())), one.name.upper())}"
 
     words = (part for one in resolved.settings if one.name in named or not one.value for part in ("--set", word(one)))
-    return f"fab runbook.run {shlex.join((runbook.name, *words))}"
+    accepts = (part for risk in accept for part in ("--accept", risk))
+    return f"fab runbook.run {shlex.join((runbook.name, *words, *accepts))}"

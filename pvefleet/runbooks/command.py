@@ -5,25 +5,35 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from pvefleet.app.consent import read_accepts
 from pvefleet.cluster.report_fields import cluster_name, common
-from pvefleet.core.errors import UsageError
+from pvefleet.core.errors import ExitCode, Refused, UsageError
 from pvefleet.core.finding import Finding
+from pvefleet.engine.acceptance import require_fit, weigh
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks import checks
+from pvefleet.runbooks.filled import Filled
 from pvefleet.runbooks.filling import fill, is_for, templates_for
 from pvefleet.runbooks.library_command import in_language, library, named
 from pvefleet.runbooks.parameters import Resolved, read_settings, resolve
 from pvefleet.runbooks.report import NodeAddresses, PaperReport, RunbookListReport, RunbookReport
 from pvefleet.runbooks.runbook import ParameterKind, Runbook
-from pvefleet.runbooks.templates import Templates
+from pvefleet.runbooks.templates import Templates, as_text
+from pvefleet.runbooks.unread import timeout_findings, unread_findings
 from pvefleet.runbooks.values import cluster_values, files_unread, pools_unread
 from pvefleet.status.check_command import checked
 from pvefleet.views.translation import _, translator
 from pvefleet.wizards.command import spoken
 
 _MOST = 8
+
+
+class IncompleteRunbook(Refused):
+    """A runbook cannot be shown or printed, because a source that it depends on was not read."""
+
+    exit_code = ExitCode.WARNING
 
 
 def list_runbooks(fleet: Fleet, language: str) -> RunbookListReport:
@@ -52,6 +62,7 @@ class Look:
     facts: ClusterFacts
     findings: Sequence[Finding]
     templates: Templates
+    accept: Sequence[str] = ()
 
     def resolved(self, *, rehearsing: bool = False) -> Resolved:
         """Return its parameters."""
@@ -74,18 +85,47 @@ class Look:
             return (*notes, lacking.format(files=", ".join(files[:_MOST]) + (" …" if files[_MOST:] else "")))
         return notes
 
-    def report(self, resolved: Resolved) -> RunbookReport:
+    def unread(self, resolved: Resolved) -> tuple[Finding, ...]:
+        """Return a finding for each source that the runbook depends on and that did not answer."""
+        found = unread_findings(self.runbook, self.given, self.facts)
+        pairs = zip(self.runbook.parameters, resolved.settings, strict=True)
+        if any(parameter.codes and not setting.value for parameter, setting in pairs):
+            reported = {finding.message for finding in found}
+            found += tuple(finding for finding in timeout_findings(self.facts) if finding.message not in reported)
+        return found
+
+    def filled(self, resolved: Resolved, error: type[Refused] = Refused) -> Filled:
+        """Fill the runbook in. Raise *error* if a source was not read, unless the operator has accepted that."""
+        unread = self.unread(resolved)
+        # A timeout may not recur, so an --accept that matches nothing is not an error here.
+        weighed = replace(weigh(unread, read_accepts(self.accept)), useless=())
+        require_fit(weighed)
+        if blocking := sorted(weighed.refusing, key=lambda finding: finding.acceptable):
+            reasons = "; ".join(finding.message for finding in blocking[:_MOST]) + (" …" if blocking[_MOST:] else "")
+            raise error(
+                f"runbook {self.runbook.name} would be incomplete ({blocking[0].code}): {reasons}", hint=blocking[0].fix
+            )
+        filled = fill(self.runbook, resolved)
+        warning = translator(self.runbook.language)(_("Steps may be missing or wrong: {source} (accepted: {reason})"))
+        notes = (
+            f"> {as_text(warning.format(source=finding.message, reason=risk.reason))}"
+            for finding, risk in zip(unread, weighed.taken, strict=True)
+        )
+        return replace(filled, intro=(*notes, *filled.intro))
+
+    def report(self, resolved: Resolved, error: type[Refused] = Refused) -> RunbookReport:
         """Return it filled in."""
         runbook = self.runbook
         other = f"{runbook.name} is for other clusters, those with: {runbook.clusters.text}"
         return RunbookReport(
             cluster=cluster_name(self.facts),
             taken_at=self.facts.taken_at,
-            runbook=fill(runbook, resolved),
+            runbook=self.filled(resolved, error),
             findings=checks.fitting(runbook, self.templates, self.findings),
             notes=self.notes,
             refusal="" if is_for(runbook, self.templates) or not self.facts.seen else other,
-            next_command=checks.run_line(runbook, resolved, self.given),
+            next_command=checks.run_line(runbook, resolved, self.given, self.accept),
+            file=runbook.file if runbook.own else "",
         )
 
 
@@ -93,21 +133,29 @@ def looked_at(fleet: Fleet, name: str, settings: Sequence[str], language: str) -
     """Read one runbook, and the cluster. Backups are only listed for one that names them: that may take long."""
     runbook = in_language(named(fleet.environment, name), spoken(fleet, language)).read()
     given = read_settings(settings)
-    facts, check = checked(fleet, Section.ZFS, *([Section.BACKUPS] if ".backup" in repr(runbook) else []))
+    sections = (Section.ZFS, *([Section.BACKUPS] if ".backup" in repr(runbook) else []))
+    facts, check = checked(fleet, *sections)
+    if not fleet.replay and unread_findings(runbook, given, facts):
+        # On a busy node, a single timeout is common.
+        facts, check = checked(fleet, *sections)
     templates = templates_for(runbook, cluster_values(facts, fleet.entries), translator(runbook.language))
     return Look(runbook, given, facts, check.findings, templates)
 
 
-def show(fleet: Fleet, name: str, *, settings: Sequence[str], language: str) -> RunbookReport:
+def show(
+    fleet: Fleet, name: str, *, settings: Sequence[str], language: str, accept: Sequence[str] = ()
+) -> RunbookReport:
     """Return one runbook for this cluster."""
-    look = looked_at(fleet, name, settings, language)
-    report = look.report(look.resolved())
+    look = replace(looked_at(fleet, name, settings, language), accept=accept)
+    report = look.report(look.resolved(), IncompleteRunbook)
     return replace(report, next_command=report.next_command.replace(f" {look.runbook.name}", f" {name}", 1))
 
 
-def paper(fleet: Fleet, name: str, *, settings: Sequence[str], language: str) -> PaperReport:
+def paper(
+    fleet: Fleet, name: str, *, settings: Sequence[str], language: str, accept: Sequence[str] = ()
+) -> PaperReport:
     """Return one runbook for the day on which this tool does not run. Nobody knows yet which node that is about."""
-    look = looked_at(fleet, name, settings, language)
+    look = replace(looked_at(fleet, name, settings, language), accept=accept)
     runbook, resolved, nodes = look.runbook, look.resolved(), look.templates.values["nodes"]
     first = runbook.parameters[0] if runbook.parameters else None
     every = [resolved]
@@ -117,6 +165,6 @@ def paper(fleet: Fleet, name: str, *, settings: Sequence[str], language: str) ->
         cluster=cluster_name(look.facts),
         taken_at=look.facts.taken_at,
         nodes=tuple(NodeAddresses(one.pve, one.login, tuple(one.links.values()), one.bmc) for one in nodes),
-        copies=tuple(fill(runbook, one) for one in every),
+        copies=tuple(look.filled(copy, IncompleteRunbook) for copy in every),
         notes=look.notes,
     )

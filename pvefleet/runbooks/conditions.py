@@ -13,6 +13,8 @@ from pvefleet.runbooks.values import GuestValue, NodeValue
 
 _QUORATE = "corosync-quorumtool -s | grep -q '^Quorate: *Yes'"
 _WRITABLE = "timeout 5 stat -c %A /etc/pve/local | grep -q ^lrw"
+_OSDS_CAN_STOP = "cat /var/lib/ceph/osd/*/whoami 2>/dev/null | xargs -r timeout 20 ceph osd ok-to-stop"
+_MONITORS_CAN_STOP = "ls /var/lib/ceph/mon 2>/dev/null | cut -d - -f 2- | xargs -r timeout 20 ceph mon ok-to-stop"
 
 
 def _(text: str) -> str:
@@ -76,6 +78,43 @@ class Conditions:
             )
         )
 
+    def located(self, guests: GuestValue | Iterable[GuestValue], on: NodeValue) -> Observed:
+        """The node *on* owns the guest's configuration."""
+        words = self.say(_("guest {guest} is on {node}"))
+        return Observed(
+            tuple(
+                Condition(
+                    words.format(guest=guest, node=on), _on(on, f"test -e /etc/pve/local/{shlex.quote(guest.file)}")
+                )
+                for guest in ([guests] if isinstance(guests, GuestValue) else guests)
+            )
+        )
+
+    def quorum_without(self, node: NodeValue) -> Observed:
+        """The other nodes keep quorum without *node*. A QDevice counts only with the votes that it casts now."""
+        count = "/^Total votes:/ {total = $3} /^Quorum:/ {needed = $2} END {exit !(needed && total - lost >= needed)}"
+        test = f"corosync-quorumtool -s | awk -v lost={node.votes} '{count}'"
+        words = self.say(_("{peer} keeps quorum without {node}"))
+        return Observed(
+            tuple(Condition(words.format(peer=peer, node=node), _on(peer, test)) for peer in node.others or [node])
+        )
+
+    def ceph_without(self, node: NodeValue) -> Observed:
+        """Ceph confirms that the OSDs and the monitor of *node* can stop. The two answers are judged separately."""
+        osds = self._each(node, _("Ceph confirms that the OSDs of {node} can stop"), _OSDS_CAN_STOP)
+        monitors = self._each(node, _("Ceph confirms that the monitor of {node} can stop"), _MONITORS_CAN_STOP)
+        return Observed(monitors.conditions + osds.conditions)
+
+    def storage_active(self, nodes: NodeValue | Iterable[NodeValue], storage: str) -> Observed:
+        """The storage is active on the node, or is not enabled there."""
+        test = f"{_storage_status(storage)} | grep -qE ' (active|disabled) '"
+        return self._each(nodes, _("{storage} is active or unused on {node}"), test, storage=storage)
+
+    def storage_inactive(self, nodes: NodeValue | Iterable[NodeValue], storage: str) -> Observed:
+        """The node does not report the storage as active."""
+        test = f"! {_storage_status(storage)} | grep -q ' active '"
+        return self._each(nodes, _("{storage} is not active on {node}"), test, storage=storage)
+
     def _each(self, nodes: NodeValue | Iterable[NodeValue], words: str, test: str, **names: str) -> Observed:
         said = self.say(words)
         return Observed(tuple(Condition(said.format(node=one, **names), _on(one, test)) for one in _several(nodes)))
@@ -95,6 +134,11 @@ def _several(nodes: NodeValue | Iterable[NodeValue]) -> Iterable[NodeValue]:
 
 def _on(node: NodeValue, line: str) -> NativeCommand:
     return NativeCommand(node.name, node.pve, line)
+
+
+def _storage_status(storage: str) -> str:
+    # pvesm itself waits up to 10 s for an NFS server.
+    return f"timeout -s KILL 25 pvesm status --storage {shlex.quote(storage)}"
 
 
 def _lists(node: NodeValue) -> str:

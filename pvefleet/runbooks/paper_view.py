@@ -10,7 +10,7 @@ from typing import Any
 from rich.console import Console
 
 from pvefleet.core.words import duration
-from pvefleet.runbooks.filled import Condition, Filled, FilledStep
+from pvefleet.runbooks.filled import Condition, Filled, FilledStep, NativeCommand
 from pvefleet.runbooks.plain_text import markdown, plain
 from pvefleet.runbooks.report import PaperReport
 from pvefleet.runbooks.templates import as_text
@@ -21,6 +21,7 @@ _HOW = _(
     "What stands behind `NODE#` is typed as root on that node. A test prints yes or no. Skip a step if an *Only if* "
     "says no. Stop if a *Before* says no. Repeat an *After* until it says yes; stop if it does not in time."
 )
+_STOP = _("Stop if a command prints an error or `STOP`: do not type the next line.")
 
 
 def print_paper(report: PaperReport, console: Console) -> None:
@@ -59,7 +60,7 @@ def _copy(report: PaperReport, copy: Filled, say: Say) -> Iterator[str]:
     yield "\n".join(f"| {' | '.join(row)} |" for row in rows)
     age = say(_("Cluster {cluster} as it was at {time}: print this anew when guests, copies or addresses change."))
     yield " ".join((as_text(age.format(cluster=report.cluster, time=report.taken_at)), *map(as_text, report.notes)))
-    yield say(_HOW)
+    yield f"{say(_HOW)} {say(_STOP)}"
     for step in copy.steps:
         yield from _step(step, say)
 
@@ -75,6 +76,12 @@ def _led(label: str, *texts: str) -> str:
 
 def _fenced(language: str, lines: Iterable[object]) -> str:
     return "\n".join((f"```{language}", *map(str, lines), "```"))
+
+
+def _typed(command: NativeCommand) -> str:
+    """Return the line to type. A line that contains a test can fail without any output, so it prints STOP."""
+    has_test = " && " in command.line or "grep -q" in command.line
+    return f"{command} || echo STOP" if has_test and not command.line.endswith(("&", ";")) else str(command)
 
 
 def _tests(label: str, conditions: tuple[Condition, ...]) -> Iterator[str]:
@@ -96,7 +103,7 @@ def _step(step: FilledStep, say: Say) -> Iterator[str]:
         yield _led(say(_("By hand:")), step.human)
     if step.native:
         yield _led(say(_("Type:")))
-        yield _fenced("console", step.native)
+        yield _fenced("console", map(_typed, step.native))
     if step.ours:
         yield say(_("Where pvefleet runs, it does this step:"))
         yield _fenced("sh", map(command_line, step.ours))

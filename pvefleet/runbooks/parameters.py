@@ -91,6 +91,8 @@ def _value(parameter: Parameter, text: str, values: Mapping[str, Any]) -> Any:
     """Return what a text stands for; None where it is no such thing."""
     if parameter.kind is ParameterKind.TEXT:
         return text
+    if parameter.kind is ParameterKind.NETWORK_STORAGE:
+        return None if text in values["other_storages"] else text
     if parameter.kind is ParameterKind.NUMBER:
         return int(text) if text.isascii() and text.isdecimal() else None
     among = values[_AMONG[parameter.kind]]
@@ -99,6 +101,9 @@ def _value(parameter: Parameter, text: str, values: Mapping[str, Any]) -> Any:
 
 
 def _unknown(parameter: Parameter, text: str, values: Mapping[str, Any]) -> UsageError:
+    if parameter.kind is ParameterKind.NETWORK_STORAGE:
+        message = f"--set {parameter.name}={text}: {text} is not a network share, so this runbook does not apply"
+        return UsageError(message, hint="fab cluster.check --only STO")
     there = [str(one) for one in values.get(_AMONG.get(parameter.kind, ""), ())]
     hint = hint_at(text, there) if parameter.kind is ParameterKind.NODE else there and f"there are: {listed(there)}"
     what = "no number" if parameter.kind is ParameterKind.NUMBER else f"no {parameter.kind} that was seen"

@@ -8,11 +8,13 @@ from functools import cache, partial
 from typing import Any
 
 from pvefleet.cluster import ceph_health
+from pvefleet.cluster.black_box import last_seen_guests
 from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_view import ha_view
 from pvefleet.cluster.membership import conf_of_record, membership
 from pvefleet.cluster.report_fields import cluster_name
 from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.unreplicated import displaced_guests, failback_enabled, failback_group
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen
@@ -25,6 +27,10 @@ from pvefleet.guests.snapshot_disks import view
 from pvefleet.ha.guest_steps import release
 from pvefleet.runbooks.backups import newest_backups
 from pvefleet.runbooks.ha_fates import ha_fates
+from pvefleet.runbooks.unread import placement_failures
+
+_NETWORK = ("nfs", "cifs", "cephfs", "glusterfs", "pbs")
+"""Types of storage that are a share on a server, and that hang while the server is unreachable."""
 
 
 @dataclass(eq=False, repr=False)
@@ -44,6 +50,8 @@ class NodeValue:
     guests: list[GuestValue] = field(default_factory=list)
     jobs: list[JobValue] = field(default_factory=list)
     """Those that copy to it."""
+    displaced: list[GuestValue] = field(default_factory=list)
+    """The guests that HA or a failover has already moved away from this offline node, using their replicas."""
 
     def __str__(self) -> str:
         return self.name
@@ -57,6 +65,11 @@ class NodeValue:
     def missing(self) -> list[NodeValue]:
         """The others that do not answer; while all do, all: a page is printed for the day on which it is alone."""
         return [one for one in self.others if not one.answers] or self.others
+
+    @property
+    def unreplicated(self) -> list[GuestValue]:
+        """The guests that leave unreplicated data on this node when they fail over, including the displaced guests."""
+        return [*(guest for guest in self.guests if guest.jobs and (guest.ha or guest.target)), *self.displaced]
 
     @property
     def address(self) -> str:
@@ -86,6 +99,10 @@ class GuestValue:
     running: bool = False
     onboot: bool = False
     ha: bool = False
+    stopped: bool = False
+    """Known not to have been running, by its node or by the black box. False if that is unknown."""
+    failback: bool = False
+    ha_group: str = ""
     lock: str = ""
     storage: str = ""
     datasets: tuple[str, ...] = ()
@@ -183,6 +200,9 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
     for job in jobs:
         job.guest.jobs.append(job)
         job.target.jobs.append(job)
+    for offline in (node for node in facts.nodes if not node.read and node.name in nodes):
+        vmids = (guest.job.guest for guest in displaced_guests(facts, offline.name) if not guest.new_job)
+        nodes[offline.name].displaced = [guests[vmid] for vmid in dict.fromkeys(vmids) if vmid in guests]
     releases = [found[:2] for node in facts.seen if (found := release(node))]
     return {
         "cluster": cluster_name(facts),
@@ -190,6 +210,9 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
         "through": ranked[0],
         "guests": list(guests.values()),
         "jobs": jobs,
+        "other_storages": [
+            name for name, storage in (replication.storages or {}).items() if storage.type not in _NETWORK
+        ],
         "links": sorted({link for node in nodes.values() for link in node.links}),
         "qdevice": (record.conf.qdevice.host or "") if record and record.conf.qdevice else "",
         "ceph": any(node.osds for node in nodes.values()),
@@ -220,10 +243,14 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
     def failover(guest: Guest) -> str:
         if moved := going(guest.node).get(guest.vmid):
             return moved.target
-        # A black box has no pools: then the jobs say where a copy should be.
-        value, unread = found[guest.vmid], pools_unread(facts)
-        likely = (job.target for job in value.jobs if job.enabled and not value.ha)
-        return next((one.name for one in likely if one.answers and one.name in unread), "")
+        # A node that was not fully read may still take the guest: assume a replica wherever a job leads.
+        value = found[guest.vmid]
+        likely = [job.target for job in value.jobs if job.enabled] if value.datasets else value.node.others
+        usable = (node.name for node in likely if node.name in uncertain and (value.datasets or node.name in failed))
+        return "" if value.ha else next(usable, "")
+
+    failed = {node for node, _ in placement_failures(facts)}
+    uncertain = failed | {name for name in pools_unread(facts) if name in nodes and nodes[name].answers}
 
     fates = cache(partial(ha_fates, facts, drained=True))
 
@@ -231,11 +258,15 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
         fate = fates(guest.node).get(guest.vmid)
         return (fate.target or "") if fate else ""
 
-    resources = ha_view(facts, membership(facts)).resources or {}
+    ha = ha_view(facts, membership(facts))
+    resources = ha.resources or {}
+    remembered = {node.name: last_seen_guests(facts, node.name) for node in facts.nodes if not node.read}
     storages, backups = view(facts).storages or {}, newest_backups(facts)
     found: dict[int, GuestValue] = {}
     for guest in (one for one in guest_inventory(facts).guests if one.node in nodes and one.outside is None):
         resource, conf = resources.get(sid(guest)), guest.conf
+        last = remembered.get(guest.node, {}).get(guest.vmid)
+        group = failback_group(ha, resource) if resource else None
         value = GuestValue(
             id=str(guest.vmid),
             node=nodes[guest.node],
@@ -243,6 +274,9 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
             name=guest.name or "",
             running=guest.state is GuestState.RUNNING,
             ha=resource is not None and resource.state != "ignored",
+            stopped=guest.state is GuestState.STOPPED or (last is not None and last.state == "stopped"),
+            failback=resource is not None and failback_enabled(ha, resource),
+            ha_group=group.name if group else "",
             lock=guest.lock or "",
             _failover=partial(failover, guest),
             _by_ha=partial(by_ha, guest),
@@ -250,6 +284,7 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
         if conf is not None:
             wants = needs(guest.vmid, guest.type, conf, storages)
             value.onboot, value.datasets = wants.onboot, tuple(disk.dataset for disk in wants.disks)
+            value.stopped |= wants.template
             value.half_snapshots = tuple(one.name for one in conf.snapshots if one.snapstate)
             named = (text.partition(":")[0] for _, text in conf.options if "media=cdrom" not in text)
             value.storage = next((name for name in named if name in storages), "")

@@ -91,10 +91,11 @@ def test_the_native_commands_move_what_the_failover_would() -> None:
     assert [str(one) for one in step.native] == [
         "pve03# pvesr disable 200-0",
         "pve03# zfs list -t snapshot -o name rpool/data/vm-200-disk-0",
-        "pve03# mv -n /etc/pve/nodes/pve02/qemu-server/200.conf /etc/pve/nodes/pve03/qemu-server/200.conf",
+        "pve03# ! corosync-quorumtool -l | grep -qE ' pve02( |$)' && zfs list rpool/data/vm-200-disk-0 && "
+        "mv -n /etc/pve/nodes/pve02/qemu-server/200.conf /etc/pve/nodes/pve03/qemu-server/200.conf",
         "pve03# qm start 200",
     ]
-    assert "for lack of a copy or of room: 201" in repr(steps)
+    assert "for lack of a replica or of capacity: 201" in repr(steps)
 
 
 @pytest.mark.parametrize("name", SHIPPED)
@@ -182,17 +183,5 @@ def test_a_page_from_a_black_box_goes_by_the_jobs_and_says_so(command: Command) 
 
     page = command("runbook.print", "lost-node", "--set", "node=pve03", "--offline", str(box)).out
 
-    assert "pve01# mv -n /etc/pve/nodes/pve03/lxc/105.conf /etc/pve/nodes/pve01/lxc/105.conf" in page
+    assert "&& mv -n /etc/pve/nodes/pve03/lxc/105.conf /etc/pve/nodes/pve01/lxc/105.conf" in page
     assert "Pools not read: pve01, pve02, pve03." in page
-
-
-@pytest.mark.parametrize(("source", "file"), [("replication-storages", "storage.cfg"), ("guest-configs", "100.conf")])
-def test_a_page_says_which_files_it_had_to_do_without(source: str, file: str) -> None:
-    world = inhabited()
-    assert paper(fleet_of(world), "lost-node", settings=(), language="en").notes == ()
-    for node in world.nodes.values():
-        node.overrides[source] = (3, "", "Input/output error")
-
-    (note,) = paper(fleet_of(world), "lost-node", settings=(), language="en").notes
-
-    assert note.startswith(f"Files not read: {file}")

@@ -49,13 +49,13 @@ def type_in(lab: Lab, line: str, answers: str = "") -> str:
     """Type a line, which has to succeed, and return what it has printed."""
     node, _, text = line.partition("# ")
     print(time.strftime("%X"), line)
-    if text in ("reboot", "poweroff"):
+    if text.removesuffix(" || echo STOP").split()[-1] in ("reboot", "poweroff"):
         # The shell may go down first.
         with suppress(LabError):
-            lab.exec(node, ["bash", "-c", text])
+            assert b"STOP" not in lab.exec(node, ["bash", "-c", text])[1], line
         return ""
     code, out, err = lab.exec(node, ["bash", "-c", text], stdin=answers.encode(), timeout=SECONDS)
-    assert code == 0, f"{line}\n{out.decode()}{err.decode()}"
+    assert (code, out.endswith(b"STOP\n")) == (0, False), f"{line}\n{out.decode()}{err.decode()}"
     return out.decode()
 
 

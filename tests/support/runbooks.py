@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Any
 
 from pvefleet.runbooks import grammar
 from pvefleet.runbooks.filled import Filled
@@ -26,6 +27,20 @@ def with_a_dead_node() -> FailoverWorld:
     world = FailoverWorld()
     world.guest(200, {"pve03": 60})
     world.guest(201, {})
+    return world
+
+
+def with_a_recovered_guest(*, prefers_dead_node: bool = True, job_disabled: bool = False, **ha: Any) -> FailoverWorld:
+    """pve02 is dead. HA has recovered its VM 300 on pve03, whose scheduler has reversed the job."""
+    world = FailoverWorld()
+    world.vm(300, "pve03", "scsi0: local-zfs:vm-300-disk-0,size=4G\n", status="running")
+    flags: dict[str, Any] = {"disable": 1} if job_disabled else {}
+    world.job("300-0", "pve02", on="pve03", synced=None, tried=60, fails=1, error="no route to host", **flags)
+    world.replicated(300, 0, 60, "pve02", "pve03")
+    world.add("vm:300", "pve03", **ha)
+    world.die("pve02", seconds=600)
+    if prefers_dead_node:
+        world.node_affinity("home", "vm:300", "pve02:2,pve03:1")
     return world
 
 

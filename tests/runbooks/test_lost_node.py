@@ -1,0 +1,167 @@
+"""lost-node protects the unreplicated data of every guest that ran on the dead node, and names guests that are off."""
+
+from __future__ import annotations
+
+import pytest
+
+from pvefleet.core.errors import Refused
+from pvefleet.engine.copies import Known
+from pvefleet.evidence import returning
+from pvefleet.facts.black_box import LastGuest, LastSeen
+from pvefleet.failover.salvage import Salvage
+from pvefleet.runbooks.command import show
+from pvefleet.runbooks.filled import FilledStep
+from pvefleet.status.command import cluster_status
+from tests.support.failover_world import FailoverWorld
+from tests.support.fleets import fleet_of
+from tests.support.pools import DATA
+from tests.support.runbooks import with_a_recovered_guest
+from tests.support.world import NOW
+
+
+def steps(world: FailoverWorld, *settings: str) -> tuple[FilledStep, ...]:
+    return show(fleet_of(world), "lost-node", settings=("node=pve02", *settings), language="en").runbook.steps
+
+
+def actions(world: FailoverWorld) -> list[str]:
+    """Return the tool's commands after the node is off, with the repair in its place."""
+    return [
+        action
+        for step in steps(world)[2:]
+        for action in (["repair"] if step.human else [" ".join(words) for words in step.ours])
+    ]
+
+
+def status_warnings(world: FailoverWorld) -> list[str]:
+    return [finding.message for finding in cluster_status(fleet_of(world)).findings if finding.code == "REP-W-0027"]
+
+
+def test_a_guest_that_ha_has_already_recovered_is_protected() -> None:
+    assert actions(with_a_recovered_guest()) == [
+        "replication.disable 300-0",
+        "ha.set 300 --failback no",
+        "repair",
+        "guest.salvage pve02",
+        "guest.failback pve02 --guests 300",
+        "ha.set 300 --failback yes",
+    ]
+
+
+def test_the_printed_page_suspends_failback_for_a_guest_that_is_still_on_the_node() -> None:
+    world = FailoverWorld()
+    world.guest(200, {"pve03": 60})
+    world.add("vm:200", "pve02")
+
+    lines = [command.line for step in steps(world) for command in step.native]
+
+    (rename,) = (index for index, line in enumerate(lines) if "zfs rename" in line)
+    assert (
+        lines.index("ha-manager set vm:200 --failback 0") < rename < lines.index("ha-manager set vm:200 --failback 1")
+    )
+
+
+def test_failback_that_the_operator_has_turned_off_stays_off() -> None:
+    assert not [action for action in actions(with_a_recovered_guest(failback=0)) if action.startswith("ha.set")]
+
+
+def test_failback_is_suspended_in_the_group_where_ha_uses_groups() -> None:
+    world = with_a_recovered_guest(prefers_dead_node=False, group="web")
+    world.group("web", "pve02:2,pve03:1")
+
+    assert [action for action in actions(world) if action.startswith("ha.set")] == [
+        "ha.set-group web --failback no",
+        "ha.set-group web --failback yes",
+    ]
+
+
+@pytest.mark.parametrize("synced", [900, None])
+def test_a_guest_that_only_replicates_to_the_dead_node_is_left_alone(synced: int | None) -> None:
+    world = FailoverWorld()
+    world.job("100-0", "pve02", on="pve01", synced=synced, tried=60, fails=1)
+
+    assert (actions(world), status_warnings(world)) == (["repair"], [])
+
+
+@pytest.mark.parametrize(
+    ("prefers_dead_node", "job_disabled", "failback", "overwrites"),
+    [(False, False, 1, True), (True, True, 1, True), (True, True, 0, False), (False, True, 1, False)],
+)
+def test_status_and_power_on_warn_while_the_data_would_be_overwritten(
+    failback: int, *, prefers_dead_node: bool, job_disabled: bool, overwrites: bool
+) -> None:
+    world = with_a_recovered_guest(prefers_dead_node=prefers_dead_node, job_disabled=job_disabled, failback=failback)
+    entry = fleet_of(world).entries[1]
+
+    refusals = returning.return_findings(
+        world.facts(*returning.READS), entry, Known((), (), (), ())
+    )
+
+    assert ("FOV-W-0020" in [finding.code for finding in refusals]) is overwrites
+    assert (
+        status_warnings(world) == ["powering pve02 on would overwrite the unreplicated data of guest 300"] * overwrites
+    )
+
+
+def remember(world: FailoverWorld, *guests: LastGuest) -> None:
+    world["pve01"].overrides["agent"] = (0, f"0.2.0 {int(NOW)}\n", "")
+    world["pve01"].overrides["last-seen"] = (0, LastSeen("pve02", NOW - 700, "", guests).line, "")
+
+
+def test_the_black_box_identifies_a_recovered_guest_whose_job_state_is_unreadable() -> None:
+    world = with_a_recovered_guest()
+    world["pve03"].overrides["replication-state"] = (124, "", "")
+    assert status_warnings(world) == []
+
+    remember(world, LastGuest(300, "db", "running", ()))
+
+    assert len(status_warnings(world)) == 1
+
+
+def test_the_operator_is_asked_for_each_guest_that_may_have_been_running() -> None:
+    world = FailoverWorld()
+    for vmid, option in ((200, "onboot: 1\n"), (201, "name: db\n"), (202, "name: old\n")):
+        world.guest(vmid, {"pve03": 60}, option)
+    remember(world, LastGuest(202, "old", "stopped", ()))
+
+    (start,) = (step for step in steps(world) if step.ask)
+    (repair,) = (step for step in steps(world) if step.title.startswith("Repair"))
+
+    assert str(start.native[0]) == "pve03# qm status 201 | grep -q running || qm start 201"
+    assert "off, unless you started them: 201, 202." in repair.prose[0]
+    assert not [step for step in steps(world, "start=all") if step.ask]
+
+
+def test_the_failback_step_verifies_that_each_guest_has_moved() -> None:
+    world = FailoverWorld()
+    world.guest(200, {"pve03": 60})
+
+    assert [str(check.test) for check in steps(world)[-1].after] == [
+        "pve02# test -e /etc/pve/local/qemu-server/200.conf"
+    ]
+
+
+def returned() -> FailoverWorld:
+    """pve02 is back. HA had recovered its CT 301, which wrote 4 KiB after the last replication."""
+    world = FailoverWorld()
+    world["pve02"].unreachable, world["pve02"].corosync = None, "running"
+    world.ct(301, "pve03", "rootfs: local-zfs:subvol-301-disk-0,size=4G\n", status="running")
+    world.job("301-0", "pve02", on="pve03", synced=None, tried=60, fails=1, exists=False)
+    world.pools.snapshot("subvol-301-disk-0", f"__replicate_301-0_{int(NOW) - 900}__", 900, "pve02", "pve03")
+    world.pools.volume("pve02", "subvol-301-disk-0").written = 4096
+    return world
+
+
+def test_salvage_keeps_a_small_write_of_a_recovered_container_whose_job_is_enabled() -> None:
+    volumes = Salvage("pve02").premise(returned().facts(*Salvage.reads)).volumes
+
+    assert [volume.dataset for volume in volumes] == [f"{DATA}/subvol-301-disk-0"]
+
+
+@pytest.mark.parametrize("source", ["replication-cfg", "replication-storages", "guest-configs"])
+def test_salvage_does_not_report_nothing_to_do_when_a_source_timed_out(source: str) -> None:
+    world = returned()
+    for node in world.nodes.values():
+        node.overrides[source] = (124, "", "")
+
+    with pytest.raises(Refused):
+        Salvage("pve02").premise(world.facts(*Salvage.reads))

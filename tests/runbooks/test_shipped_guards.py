@@ -1,0 +1,184 @@
+"""The native lines of the shipped runbooks, run in a shell with stand-ins for the programs of a node."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from pvefleet.core.errors import UsageError
+from pvefleet.runbooks.command import list_runbooks, paper, show
+from pvefleet.runbooks.filled import FilledStep
+from pvefleet.runbooks.paper_view import paper as printed
+from tests.support.drain_stage import inhabited, with_ceph
+from tests.support.failover_world import FailoverWorld
+from tests.support.fleets import fleet_of
+from tests.support.recorded_ceph import ok_to_stop
+from tests.support.rehearsing import SHIPPED
+from tests.support.world import World
+
+DESTRUCTIVE = re.compile(r"\b(zfs (rename|destroy|rollback)|(qm|pct|osd) destroy|pvecm delnode|rm|mv|umount -f) ")
+TEST = re.compile(r"(\btest |\[ |grep -q|is-active|safe-to-destroy|corosync -t|-checkend|stat -f).*(&&|\|\|)")
+OWN_FILES = re.compile(r"rm /etc/pve/local/up|mv (-b )?\S+(authkey\.new|corosync\.tmp)")
+"""These remove or move a file that the same line has just written."""
+
+
+@dataclass
+class Shell:
+    """A shell whose /etc/pve and /var/lib are below *root*."""
+
+    root: Path
+
+    def program(self, name: str, script: str) -> None:
+        self.file(f"bin/{name}", f"#!/bin/sh\n{script}\n").chmod(0o755)
+
+    def file(self, name: str, text: str = "") -> Path:
+        path = self.root / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+        return path
+
+    def run(self, line: str) -> subprocess.CompletedProcess[str]:
+        local = re.sub(r"(?<= )/(etc/pve|var/lib|root)/", r"./\1/", line)
+        environment = {"PATH": f"{self.root}/bin:/usr/bin:/bin"}
+        return subprocess.run(
+            ["sh", "-c", local], cwd=self.root, env=environment, capture_output=True, text=True, check=False
+        )
+
+    def passes(self, step: FilledStep, words: str) -> bool:
+        tests = [check.test.line for check in (*step.when, *step.before) if words in check.words]
+        assert tests
+        return all(self.run(line).returncode == 0 for line in tests)
+
+
+@pytest.fixture
+def shell(tmp_path: Path) -> Shell:
+    return Shell(tmp_path)
+
+
+def steps(world: World, name: str, *settings: str) -> tuple[FilledStep, ...]:
+    return show(fleet_of(world), name, settings=settings, language="en").runbook.steps
+
+
+def printed_line(world: World, name: str, pattern: str, *settings: str) -> str:
+    page = printed(paper(fleet_of(world), name, settings=settings, language="en"))
+    return next(line.partition("# ")[2] for line in page.splitlines() if re.match(rf"pve0\d# .*{pattern}", line))
+
+
+def test_every_destructive_line_tests_a_precondition_first() -> None:
+    world = with_ceph()
+    world.guest(200, {"pve03": 60})
+    fleet = fleet_of(world)
+    lines = {
+        OWN_FILES.sub("", command.line)
+        for name in SHIPPED
+        for step in paper(fleet, name, settings=["node=pve02"] * (name == "lost-node"), language="en").copies[0].steps
+        for command in step.native
+    }
+
+    guards = {line: line[: found.start()] for line in lines if (found := DESTRUCTIVE.search(line))}
+
+    assert len(guards) > 15
+    assert [line for line, guard in guards.items() if not TEST.search(guard)] == []
+
+
+@pytest.mark.parametrize(
+    ("owner", "owner_has_disk", "renamed"), [("pve03", True, True), ("pve03", False, False), ("pve02", True, False)]
+)
+def test_an_old_disk_is_renamed_only_if_the_guest_has_its_disk_elsewhere(
+    shell: Shell, owner: str, *, owner_has_disk: bool, renamed: bool
+) -> None:
+    world = FailoverWorld()
+    world.guest(200, {"pve03": 60})
+    world.add("vm:200", "pve02")
+    shell.file(f"etc/pve/nodes/{owner}/qemu-server/200.conf")
+    (shell.root / "etc/pve/local").symlink_to("nodes/pve02")
+    shell.program("zfs", 'echo "$1"')
+    shell.program("ssh", "true" if owner_has_disk else "false")
+
+    result = shell.run(printed_line(world, "lost-node", "zfs rename", "node=pve02"))
+
+    assert result.stdout == ("rename\n" if renamed else "STOP\n")
+
+
+def install_ceph(shell: Shell, state: str) -> None:
+    shell.file("var/lib/ceph/osd/ceph-0/whoami", "0\n")
+    shell.file("var/lib/ceph/mon/ceph-pve01/store.db")
+    osds, monitors = (ok_to_stop(state, daemons)[0] for daemons in ("osds", "monitors"))
+    answers = f"'osd ok-to-stop 0') exit {osds} ;; 'mon ok-to-stop pve01') exit {monitors} ;; *ok-to-stop*) exit 22 ;;"
+    shell.program("ceph", f'case "$*" in {answers} esac')
+
+
+@pytest.mark.parametrize("state", ["healthy", "osd-down", "mon-down", "mgr-down", "mgr-and-mon-down"])
+def test_no_runbook_takes_a_node_down_unless_ceph_agrees(shell: Shell, state: str) -> None:
+    install_ceph(shell, state)
+    shell.program("reboot", "echo rebooting")
+    agrees = state == "healthy"
+
+    for name in ("rolling-reboot", "upgrade-8-to-9"):
+        assert shell.run(printed_line(with_ceph(), name, "reboot")).stdout == ("rebooting\n" if agrees else "STOP\n")
+    (cut,) = (step for step in steps(with_ceph(), "ha-failover-test", "node=pve01") if step.title == "Cut the power")
+    assert shell.passes(cut, "Ceph") is agrees
+
+
+def test_a_node_without_ceph_daemons_can_reboot(shell: Shell) -> None:
+    shell.program("ceph", 'case "$*" in *ok-to-stop*) exit 22 ;; esac')
+    shell.program("reboot", "echo rebooting")
+
+    assert shell.run(printed_line(with_ceph(), "rolling-reboot", "reboot")).stdout == "rebooting\n"
+
+
+@pytest.mark.parametrize(("total", "passes"), [("3", True), ("2", False), ("", False)])
+def test_the_failover_test_cuts_no_power_unless_the_others_keep_quorum(
+    shell: Shell, total: str, *, passes: bool
+) -> None:
+    status = f"Quorate:          Yes\nExpected votes:   3\nTotal votes:      {total}\nQuorum:           2  \n"
+    shell.program("corosync-quorumtool", f"printf %s {shlex.quote(status if total else '')}")
+
+    first, *later = steps(inhabited(), "ha-failover-test", "node=pve01")
+    (cut,) = (step for step in later if step.title == "Cut the power")
+
+    assert [shell.passes(step, "keeps quorum") for step in (first, cut)] == [passes, passes]
+
+
+def test_storage_hangs_is_not_offered_for_a_local_pool_and_refuses_it() -> None:
+    world = inhabited()
+    status = "Name Type Status Total Used Available %\nlocal-zfs zfspool inactive 0 0 0 0.00%\n"
+    world["pve01"].overrides["room-storages"] = (0, status, "")
+
+    report = list_runbooks(fleet_of(world), "en")
+
+    assert "STO-W-0002" in [finding.code for finding in report.findings]
+    assert [row.name for row in report.runbooks if row.fits] == []
+    with pytest.raises(UsageError, match="not a network share"):
+        steps(world, "storage-hangs", "storage=local-zfs")
+
+
+def test_a_storage_is_disabled_only_if_it_is_inactive_on_every_node(shell: Shell) -> None:
+    (disable,) = (step for step in steps(inhabited(), "storage-hangs", "storage=nas") if "--disable 1" in repr(step))
+
+    assert [check.test.node for check in disable.when] == ["pve01", "pve02", "pve03"]
+    for status in ("active", "inactive"):
+        shell.program("pvesm", f"echo nas nfs {status} 0 0 0 0.00%")
+        assert shell.passes(disable, "nas") is (status == "inactive")
+
+
+@pytest.mark.parametrize("failures", [0, 1, 10])
+def test_the_summary_of_pve8to9_is_read_despite_its_colours(shell: Shell, failures: int) -> None:
+    shell.program("pve8to9", rf"printf '\033[33mWARNINGS: 1\n\033[0mFAILURES: {failures}\n'")
+    shell.file("root/pve8to9.txt")
+
+    line = steps(inhabited(), "upgrade-8-to-9")[0].native[0].line.replace(">/root/", "> /root/")
+
+    assert (shell.run(line).returncode == 0) is (failures == 0)
+
+
+@pytest.mark.parametrize("name", ["lost-quorum", "lost-quorum-two-nodes"])
+def test_no_line_stops_the_unit_that_refuses_a_manual_stop(shell: Shell, name: str) -> None:
+    shell.program("systemctl", 'case "$*" in stop*pve-guests*) exit 4 ;; esac')
+
+    assert shell.run(printed_line(inhabited(), name, "systemctl stop", "node=pve01")).returncode == 0

@@ -1,0 +1,83 @@
+"""A runbook never silently loses a step because a source did not answer."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from pvefleet.core.errors import Refused, UsageError
+from pvefleet.runbooks.command import looked_at, paper, show
+from tests.support.fleets import fleet_of
+from tests.support.runbooks import with_a_dead_node
+from tests.support.world import World
+
+NODE = ("node=pve02",)
+
+
+def timing_out(source: str) -> World:
+    world = with_a_dead_node()
+    for node in world.nodes.values():
+        node.overrides[source] = (124, "", "")
+    return world
+
+
+@pytest.mark.parametrize("command", [show, paper])
+@pytest.mark.parametrize(
+    ("source", "code", "named"),
+    [
+        ("room-machinery", "RBK-W-0001", "pve03: /proc/meminfo"),
+        ("replication-state", "RBK-W-0001", "pve-replication-state.json"),
+        ("replication-cfg", "RBK-E-0002", "replication.cfg"),
+        ("replication-storages", "RBK-E-0002", "storage.cfg"),
+        ("guest-configs", "RBK-E-0002", "qemu-server"),
+        ("ha-files", "RBK-E-0002", "/etc/pve/ha"),
+    ],
+)
+def test_show_and_print_stop_and_name_the_source(
+    command: Callable[..., Any], source: str, code: str, named: str
+) -> None:
+    with pytest.raises(Refused) as refusal:
+        command(fleet_of(timing_out(source)), "lost-node", settings=NODE, language="en")
+
+    assert refusal.value.exit_code == 4
+    assert code in refusal.value.message
+    assert named in refusal.value.message
+
+
+def test_the_plan_of_a_run_is_refused() -> None:
+    look = looked_at(fleet_of(timing_out("room-machinery")), "lost-node", NODE, "en")
+
+    with pytest.raises(Refused) as refusal:
+        look.report(look.resolved())
+
+    assert refusal.value.exit_code == 3
+
+
+@pytest.mark.parametrize("source", ["room-machinery", "room-storages", "zfs-snapshots"])
+def test_an_accepted_timeout_keeps_the_failover_step_and_is_stated(source: str) -> None:
+    fleet = fleet_of(timing_out(source))
+
+    report = show(fleet, "lost-node", settings=NODE, language="en", accept=["RBK-W-0001=overloaded"])
+
+    assert "/etc/pve/nodes/pve03/qemu-server/200.conf" in repr(report.runbook.steps[2].native)
+    assert report.runbook.intro[0].endswith("(accepted: overloaded)")
+    assert report.next_command.endswith("--accept RBK-W-0001=overloaded")
+
+
+def test_a_source_that_protects_data_cannot_be_accepted() -> None:
+    fleet = fleet_of(timing_out("replication-cfg"))
+
+    with pytest.raises(UsageError, match="cannot be accepted"):
+        show(fleet, "lost-node", settings=NODE, language="en", accept=["RBK-E-0002=in a hurry"])
+
+
+@pytest.mark.parametrize(("name", "source"), [("pmxcfs-hangs", "guest-configs"), ("lost-node", "ntp")])
+def test_a_source_that_the_runbook_does_not_use_changes_nothing(name: str, source: str) -> None:
+    healthy, slow = (
+        show(fleet_of(world), name, settings=NODE, language="en").runbook
+        for world in (with_a_dead_node(), timing_out(source))
+    )
+
+    assert slow == healthy
