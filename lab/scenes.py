@@ -17,7 +17,8 @@ _CEPH = f"/etc/pve/{STATE}"
 _WIPE = """\
 for id in $(qm list | awk '$3 == "running" {print $6}'); do kill "$id"; done
 pkill -f '^/usr/bin/lxc-start'
-systemctl stop pve-ha-lrm pve-ha-crm pvescheduler pve-guests corosync-qdevice corosync pve-cluster
+systemctl kill pve-guests 2>/dev/null || true
+systemctl stop pve-ha-lrm pve-ha-crm pvescheduler corosync-qdevice corosync pve-cluster
 rm -rf /var/lib/pve-cluster/* /var/lib/pve-cluster/.installed /var/lib/corosync/* /var/lib/pvefleet \
   /etc/corosync/corosync.conf /etc/corosync/authkey /etc/corosync/qdevice/net/nssdb /var/lib/pve-manager/*.json
 # A unit that was still booting may have started it again meanwhile.

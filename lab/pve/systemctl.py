@@ -102,8 +102,19 @@ def main(argv: list[str]) -> int:
     return table[verb](verb, units, options)
 
 
+def _refuses_manual(verb: str, unit: str) -> bool:
+    file = unitfiles.read(unit)
+    keys = {"start": ("Start",), "stop": ("Stop",), "reload": ()}.get(verb, ("Start", "Stop"))
+    return file is not None and any("true" in file.all("Unit", f"RefuseManual{key}") for key in keys)
+
+
 def _job(verb: str, unit: str, options: Options) -> int:
     operation = verb
+    if _refuses_manual(verb, unit):
+        reason = f"unit {unit} may be requested by dependency only (it is configured to refuse manual start/stop)"
+        print(f"Failed to {verb} {unit}: Operation refused, {reason}.", file=sys.stderr)
+        print(f"See system logs and 'systemctl status {unit}' for details.", file=sys.stderr)
+        return 4
     if verb.startswith("try-"):
         state = client.ask({"op": "show", "unit": unit})["unit"]
         if state is None or state["active"] != "active":

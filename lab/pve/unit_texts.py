@@ -137,6 +137,8 @@ WantedBy=multi-user.target
 UNITS["pve-guests.service"] = """\
 [Unit]
 Description=PVE guests
+RefuseManualStart=true
+RefuseManualStop=true
 After=pve-cluster.service corosync.service zfs-mount.service
 Wants=pve-cluster.service
 
