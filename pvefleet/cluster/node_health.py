@@ -82,7 +82,8 @@ def _called_otherwise(node: NodeFacts, host_name: str) -> Finding:
 
 def _sources(node: NodeFacts) -> Iterator[Finding]:
     """Name each source that gave nothing, unless a finding about its daemon says so already."""
-    explained = {node.pmxcfs.source}
+    # A probe that fails, as on the mount of a crashed pmxcfs, has no finding of its own.
+    explained = set() if node.pmxcfs.kind is ProblemKind.FAILED else {node.pmxcfs.source}
     if node.quorum.problem:
         by_corosync = (node.quorum, node.links, node.reach, node.cmap)
         explained |= {seen.source for seen in by_corosync if seen is not None}

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import fields, is_dataclass, replace
+from dataclasses import replace
 from typing import Any
 
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.load import Load
-from pvefleet.facts.observation import ProblemKind, Seen
+from pvefleet.facts.observation import ProblemKind, Seen, observations_in
 from pvefleet.findings.certificates import NO_CERTIFICATE_SERVED, OTHER_CERTIFICATE_SERVED
 from pvefleet.findings.ha import HA_AGENT_LOST_LOCK
 from pvefleet.findings.node import NODE_OVERLOADED
@@ -44,7 +44,7 @@ def overload_findings(node: NodeFacts) -> Iterator[Finding]:
     """
     if node.load is None or not node.load.is_overloaded:
         return
-    unread = dict.fromkeys(seen.source for seen in _observations(node) if seen.kind is ProblemKind.TIMED_OUT)
+    unread = dict.fromkeys(seen.source for seen in observations_in(node) if seen.kind is ProblemKind.TIMED_OUT)
     if not unread:
         return
     evidence = [_describe(node.load), *(f"timed out: {source}" for source in unread)]
@@ -76,12 +76,3 @@ def _describe(load: Load) -> str:
     parts = [f"load average {load.average:.1f}", f"{load.runnable} runnable tasks on {cpus}"]
     pressures = {"CPU": load.cpu_pressure, "memory": load.memory_pressure}
     return ", ".join([*parts, *(f"{name} pressure {share:.0f}%" for name, share in pressures.items() if share)])
-
-
-def _observations(record: object) -> Iterator[Seen[Any]]:
-    """Yield every observation in *record* and in the records of its sections."""
-    if isinstance(record, Seen):
-        yield record
-    elif is_dataclass(record):
-        for field in fields(record):
-            yield from _observations(getattr(record, field.name))

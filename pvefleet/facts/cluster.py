@@ -329,6 +329,7 @@ def _facts(
         packages=packages.packages(answers) if Section.PACKAGES in sections else None,
         upgrade=packages.upgrade(answers) if Section.UPGRADE in sections else None,
         agent=black_box.agent(answers),
+        agent_lookup=answers.read("agent", black_box.FOLDER, str) if "agent" in answers.by_name else None,
         last_seen=black_box.last_seen(answers) if Section.BLACK_BOX in sections else None,
         host_key_known=health.host_key_known(answers),
         load=load.highest(answers.load_samples),

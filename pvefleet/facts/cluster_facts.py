@@ -153,6 +153,8 @@ class NodeFacts:
     upgrade: Seen[Upgrade] | None = None
     """What an upgrade of all its packages would do."""
     agent: Agent | None = None
+    agent_lookup: Seen[str] | None = None
+    """The source of *agent*. If it has a problem, it is unknown whether the node has the agent."""
     last_seen: Seen[tuple[LastSeen, ...]] | None = None
     """What its black box has of the nodes that cannot tell of their guests."""
     host_key_known: Seen[bool] | None = None

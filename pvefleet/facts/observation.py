@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Iterator
+from dataclasses import dataclass, fields, is_dataclass
 from enum import StrEnum
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 T = TypeVar("T")
 
@@ -49,3 +50,12 @@ class Seen(Generic[T]):
     def kind(self) -> ProblemKind | None:
         """The kind of problem, or None where a value was read."""
         return self.problem.kind if self.problem else None
+
+
+def observations_in(record: object) -> Iterator[Seen[Any]]:
+    """Yield *record* if it is an observation, else every observation in its fields and in their fields."""
+    if isinstance(record, Seen):
+        yield record
+    elif is_dataclass(record):
+        for field in fields(record):
+            yield from observations_in(getattr(record, field.name))

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from pvefleet.certificates.checks import certificate_findings
 from pvefleet.cluster import ceph_health
 from pvefleet.cluster.membership import Membership, membership
+from pvefleet.cluster.overload import adjust_for_overload
 from pvefleet.cluster.report_fields import by_severity, common
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
@@ -20,6 +21,7 @@ from pvefleet.ha.best_practices import best_practices
 from pvefleet.status.architecture import architecture_findings
 from pvefleet.status.check_links import among_guests, with_places
 from pvefleet.status.check_report import CheckReport, Waived, Waiver
+from pvefleet.status.check_sources import selected, source_findings
 from pvefleet.status.checks import status_findings
 from pvefleet.status.health import health_findings, unanswered
 from pvefleet.status.storage_checks import storage_findings
@@ -35,7 +37,8 @@ def check_report(
     """Return every finding, the waived ones apart.
 
     Args:
-        only: codes or their beginnings (``LNK``, ``QUO-E-0001``); empty for all.
+        only: codes or their beginnings (``LNK``, ``QUO-E-0001``); empty for all. Failures of the sources that
+            these areas read are always kept.
         waivers: one that has expired, by the day of the facts, does not count.
         rpo_seconds: how old a replica may be; None: not judged.
     """
@@ -56,7 +59,9 @@ def check_report(
         *(one for node in facts.seen for one in unanswered(node)),
         *certificate_findings(facts),
     ]
-    asked_for = _once([one for one in found if not only or one.code.startswith(tuple(only))])
+    # Several checks read the same source, and each reports its failure.
+    found = list(dict.fromkeys(adjust_for_overload(facts, [*found, *source_findings(facts)])))
+    asked_for = _once(selected(facts, members, found, only) if only else found)
     open_, waived = _apply(by_severity(asked_for), [one for one in waivers if one.expires >= facts.taken_at[:10]])
     used = {id(one.waiver) for one in waived}
     return CheckReport(

@@ -417,8 +417,9 @@ class _Scripted:
         # What needs pmxcfs is skipped by the script itself where the probe fails.
         every = [source for sources in cluster_facts.SOURCES.values() for source in sources]
         bound = {source.name for source in every if source.needs_pmxcfs}
+        probe_fails = "pmxcfs" in late or node.overrides.get("pmxcfs", (0,))[0] != 0
         for source in names.group(1).decode().split():
-            if source in bound and (node.pmxcfs in ("hung", "stopped") or "pmxcfs" in late):
+            if source in bound and (node.pmxcfs in ("hung", "stopped") or probe_fails):
                 status, text, said = "skipped", "", ""
             elif source in late:
                 status, text, said = "124", "", ""

@@ -1,0 +1,97 @@
+"""The sources behind each area of ``cluster.check``, so that an area whose sources failed is never reported as OK."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from pvefleet.cluster.membership import Membership, in_no_cluster
+from pvefleet.cluster.node_health import unanswered
+from pvefleet.cluster.quorum import corosync_findings
+from pvefleet.cluster.reach import unread_nodes
+from pvefleet.core.finding import Finding
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.observation import ProblemKind, Seen, observations_in
+from pvefleet.findings.pmxcfs import PMXCFS_HANGS, PMXCFS_NOT_RUNNING
+
+_CONFIG = ("conf_running_file", "conf_cluster_file")
+_GUESTS = ("guests_owned", "guests_here", "guest_processes", "guests")
+_REPLICATION_CONFIG = ("replication.jobs", "replication.storages")
+
+AREAS: Mapping[str, tuple[str, ...]] = {
+    "AGT": ("agent_lookup", "last_seen"),
+    "ARC": (*_CONFIG, "cmap", "preflight.interfaces", "guests.files"),
+    "CEP": ("ceph",),
+    "CFG": (*_CONFIG, "quorum", "cmap", "folders", "health.conf_test", "health.authkey"),
+    "CLK": ("machine", "health.synchronised"),
+    "CLU": _CONFIG,
+    "COR": ("quorum",),
+    "CRT": ("certificates", "machine"),
+    "GST": _GUESTS,
+    "HAV": ("ha", "quorum", "room", *_GUESTS, *_REPLICATION_CONFIG),
+    "LNK": (*_CONFIG, "quorum", "links", "reach", "health.knet", "health.trouble"),
+    "NAM": ("health.names",),
+    "NOD": ("machine", "host_key_known"),
+    "PMX": ("pmxcfs", "members", "quorum"),
+    "PRE": ("health.key_files",),
+    "QDV": ("qdevice", "quorum"),
+    "QUO": (*_CONFIG, "quorum", "cmap"),
+    "RBT": ("next_boot",),
+    "REP": ("replication", "guests_owned", "guests.files"),
+    "RUN": ("held_run",),
+    "SNP": ("guests.files", *_REPLICATION_CONFIG),
+    "STO": ("room.storages", "preflight.free"),
+    "SVC": ("health.units",),
+    "VER": ("version", "health.corosync_version"),
+    "OUT": ("",),
+}
+"""For each area, the attributes of :class:`NodeFacts` that its checks read. The empty path stands for all of them."""
+
+_FROM_COROSYNC = ("quorum", "links", "reach", "cmap", "qdevice", "health.knet")
+
+
+def source_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield the failures of the sources that no other check reports."""
+    for node in facts.seen:
+        yield from unanswered(node, _read(node, ("room.storages", "preflight.free", "preflight.interfaces")))
+        # A missing certificate has its own finding.
+        signed = _read(node, ("certificates.signed",))
+        yield from unanswered(node, (seen for seen in signed if seen.kind is ProblemKind.TIMED_OUT))
+        yield from unanswered(node, _read(node, ("ceph.daemons",)))
+    with_ceph = [node for node in facts.seen if node.ceph and node.ceph.daemons.value]
+    for path in ("ceph.status", "ceph.osds", "ceph.noout_by"):
+        # Every monitor in quorum gives the same answer, so one answer is enough.
+        if all(seen.problem for node in with_ceph for seen in _read(node, (path,))):
+            for node in with_ceph:
+                yield from unanswered(node, _read(node, (path,)))
+
+
+def selected(
+    facts: ClusterFacts, members: Membership, findings: Sequence[Finding], only: Sequence[str]
+) -> list[Finding]:
+    """Return the *findings* whose codes begin with one of *only*, and those that explain their unread sources."""
+    paths = [path for area, read in AREAS.items() if any(area.startswith(code[:3]) for code in only) for path in read]
+    causes = {(finding.code, finding.subject) for finding in unread_nodes(facts, members) if paths}
+    failures: set[Finding] = set()
+    for node in facts.seen:
+        failed = [seen for seen in _read(node, paths) if seen.problem]
+        if any(seen.kind is ProblemKind.SKIPPED or seen is node.pmxcfs for seen in failed):
+            causes |= {(PMXCFS_HANGS, node.name), (PMXCFS_NOT_RUNNING, node.name)}
+            failed.append(node.pmxcfs)
+        if not in_no_cluster(node) and any(seen in failed for seen in _read(node, _FROM_COROSYNC)):
+            causes |= {(cause.code, node.name) for cause in corosync_findings(facts) if cause.subject == node.name}
+        failures.update(unanswered(node, failed))
+    return [
+        finding
+        for finding in findings
+        if finding.code.startswith(tuple(only)) or finding in failures or (finding.code, finding.subject) in causes
+    ]
+
+
+def _read(node: NodeFacts, paths: Sequence[str]) -> Iterator[Seen[Any]]:
+    """Yield the observations at these attribute paths; a section that was not read has none."""
+    for path in paths:
+        record: object = node
+        for name in filter(None, path.split(".")):
+            record = None if record is None else getattr(record, name)
+        yield from observations_in(record)

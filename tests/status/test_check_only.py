@@ -1,0 +1,128 @@
+"""``cluster.check --only`` never says OK about an area whose sources could not be read."""
+
+from __future__ import annotations
+
+import pytest
+
+from pvefleet.core.errors import ExitCode
+from pvefleet.facts.section import Section
+from pvefleet.status.check import check_report
+from pvefleet.status.check_report import Waiver
+from pvefleet.status.check_sources import AREAS
+from tests.support.world import World
+
+SECTIONS = (
+    *(Section.REACH, Section.HEALTH, Section.CERTIFICATES, Section.RUNS, Section.NEXT_BOOT, Section.CEPH),
+    *(Section.GUESTS, Section.GUEST_CONFIGS, Section.HA, Section.REPLICATION, Section.BLACK_BOX),
+    *(Section.ROOM, Section.PREFLIGHT),
+)
+TIMEOUT = (124, "", "")
+UNREAD = ("OUT-W-0002", "pve02")
+
+
+def findings(world: World, *only: str) -> list[tuple[str, str]]:
+    return [(finding.code, finding.subject) for finding in check_report(world.facts(*SECTIONS), only=only).findings]
+
+
+def test_a_healthy_cluster_has_no_unread_source() -> None:
+    assert findings(World(3)) == []
+
+
+@pytest.mark.parametrize(
+    ("only", "source"),
+    [
+        ("STO", "room-storages"),
+        ("STO", "free"),
+        ("ST", "room-storages"),
+        ("STO-W", "room-storages"),
+        ("CEP", "ceph-daemons"),
+        ("LNK", "knet"),
+        ("LNK", "links"),
+        ("ARC", "interfaces"),
+        ("CRT", "certificates"),
+        ("CRT", "certificate-signed"),
+        ("CFG", "conf-test"),
+        ("CLK", "ntp"),
+        ("VER", "pveversion"),
+        ("NAM", "names"),
+        ("SVC", "units"),
+        ("PRE", "key-files"),
+        ("PMX", "members"),
+        ("RUN", "held-run"),
+        ("AGT", "agent"),
+        ("RBT", "next-boot"),
+        ("HAV", "ha-units"),
+        ("REP", "replication-cfg"),
+        ("GST", "guest-processes"),
+    ],
+)
+def test_only_keeps_a_timeout_of_the_areas_own_source(only: str, source: str) -> None:
+    world = World(3)
+    world["pve02"].overrides[source] = TIMEOUT
+
+    report = check_report(world.facts(*SECTIONS), only=[only])
+
+    assert {(finding.code, finding.subject) for finding in report.findings} == {UNREAD}
+    assert report.exit_code is ExitCode.WARNING
+    assert UNREAD in findings(world)
+
+
+def test_only_leaves_out_the_sources_of_other_areas() -> None:
+    world = World(3)
+    world["pve02"].overrides["room-storages"] = TIMEOUT
+
+    assert findings(world, "CEP", "LNK", "CRT") == []
+    assert findings(world) == [UNREAD]
+
+
+@pytest.mark.parametrize("answer", [TIMEOUT, (1, "", "RADOS timed out (error connecting to the cluster)")])
+def test_only_cep_reports_monitors_that_do_not_answer(answer: tuple[int, str, str]) -> None:
+    world = World(3)
+    world["pve02"].overrides |= {"ceph-daemons": (0, "mon pve02\n", ""), "ceph-status": answer, "ceph-osds": answer}
+
+    assert findings(world, "CEP") == [UNREAD, UNREAD]
+
+
+@pytest.mark.parametrize(
+    ("only", "fault", "cause"),
+    [
+        ("STO", {"pmxcfs": "hung"}, "PMX-E-0002"),
+        ("STO", {"pmxcfs": "stopped"}, "PMX-E-0001"),
+        ("STO", {"overrides": {"pmxcfs": (1, "", "Transport endpoint is not connected")}}, "OUT-W-0002"),
+        ("LNK", {"corosync": "frozen"}, "COR-E-0002"),
+        ("STO", {"breaks_off": True}, "NOD-W-0009"),
+        ("STO", {"load": "2 37.77 36 99.10 0.00", "delays": {"room-storages": 999}}, "NOD-W-0015"),
+        ("STO", {"load": "2 37.77 36 99.10 0.00", "delays": {"pmxcfs": 999}}, "NOD-W-0015"),
+    ],
+)
+def test_only_keeps_the_fault_that_left_a_source_unread(only: str, fault: dict[str, object], cause: str) -> None:
+    world = World(3)
+    vars(world["pve02"]).update(fault)
+
+    assert findings(world, only) == [(cause, "pve02")]
+
+
+@pytest.mark.parametrize("area", AREAS)
+def test_no_area_is_ok_while_a_node_is_unread(area: str) -> None:
+    world = World(3)
+    assert findings(world, area) == []
+
+    world["pve02"].breaks_off = True
+    assert findings(world, area) == [("NOD-W-0009", "pve02")]
+
+
+def test_only_leaves_out_a_fault_that_does_not_affect_its_sources() -> None:
+    world = World(3)
+    world["pve02"].pmxcfs = "hung"
+
+    assert findings(world, "CLK") == []
+
+
+def test_a_waiver_covers_a_failure_that_only_keeps() -> None:
+    world = World(3)
+    world["pve02"].breaks_off = True
+    waiver = Waiver("NOD-W-0009", "pve02", "ops", "known", "2099-01-01")
+
+    report = check_report(world.facts(*SECTIONS), only=["STO"], waivers=[waiver])
+
+    assert (report.findings, [waived.waiver for waived in report.waived]) == ((), [waiver])
