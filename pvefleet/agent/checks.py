@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from pvefleet.core.fingerprint import in_another
 from pvefleet.facts.black_box import LastCopy, LastGuest, LastSeen
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.section import Section
 
 SECTIONS = (
@@ -45,7 +46,7 @@ def well_read(facts: ClusterFacts) -> Iterator[LastSeen]:
 
 def _copies(node: NodeFacts) -> dict[int, list[LastCopy]] | None:
     said = node.replication
-    if said is None or said.jobs.value is None:
+    if said is None or said.jobs.value is None or said.states.kind is ProblemKind.TIMED_OUT:
         return None
     synced = {(one.guest, one.target): one.last_sync for one in said.states.value or ()}
     found = defaultdict(list)

@@ -9,6 +9,7 @@ from inspect import getsource
 
 from pvefleet.agent import black_box_on_node, checks
 from pvefleet.agent.report import AgentReport, AgentRow, AgentState
+from pvefleet.cluster.overload import is_starved
 from pvefleet.core.errors import Refused
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.words import size
@@ -33,6 +34,10 @@ def record(fleet: Fleet) -> AgentReport:
     if not facts.seen and (error := facts.nodes[0].error):
         raise error
     keepers = checks.keepers(facts)
+    unread = _unread(facts)
+    if not keepers and unread:
+        message = f"no black box was written: {', '.join(unread)} could not be read ({next(iter(unread.values()))})"
+        raise Refused(message, hint="fab cluster.nodes")
     if not keepers:
         raise Refused("no node that answers has the agent", hint="fab node.install")
     packed = recording.packed(look, rpo_seconds=fleet.policy.rpo_seconds)
@@ -51,7 +56,24 @@ def record(fleet: Fleet) -> AgentReport:
         return AgentRow(node.name, AgentState.DONE, f"{len(gists)} of {len(facts.nodes)} nodes, {size(len(packed))}")
 
     rows = on_each(fleet, keepers, hand_over, _SECONDS)
+    rows += tuple(
+        AgentRow(node.name, AgentState.FAILED, f"the node could not be read: {unread[node.name]}")
+        for node in facts.seen
+        if node.name in unread
+    )
     return AgentReport(fleet.cluster, "write the black boxes", rows)
+
+
+def _unread(facts: ClusterFacts) -> dict[str, str]:
+    """Return the nodes of which it is unknown whether they have the agent, each with the reason."""
+    reasons = {}
+    for node in facts.nodes:
+        if node.error:
+            reasons[node.name] = node.error.message
+        elif node.agent_lookup and node.agent_lookup.problem:
+            overloaded = is_starved(node, node.agent_lookup)
+            reasons[node.name] = f"{node.name} is overloaded" if overloaded else node.agent_lookup.problem.message
+    return reasons
 
 
 def on_each(

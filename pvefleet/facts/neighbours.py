@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Any
 
 from parsers.errors import ParseError
-from pvefleet.core.errors import NotUnderstood, Refused
+from pvefleet.core.errors import NotUnderstood, Refused, TimedOut
 from pvefleet.core.node_name import node_name
 from pvefleet.facts import corosync, machine, pmxcfs
 from pvefleet.facts.cluster import NodeReading, facts_script
-from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.sources import Answers, Source
 
 # Each node's file holds the keys by which the others know it.
@@ -76,6 +77,7 @@ def neighbours(reading: NodeReading, asked: str) -> Neighbours:
         Refused: it is no Proxmox VE.
         Unreachable: we are not root there.
         NotUnderstood: its corosync.conf cannot be read.
+        TimedOut: its name or its corosync.conf did not arrive in time, so its cluster is unknown.
     """
     answers = reading.answers
     if error := machine.not_root(answers, asked):
@@ -83,12 +85,14 @@ def neighbours(reading: NodeReading, asked: str) -> Neighbours:
     if machine.version(answers).kind is ProblemKind.ABSENT:
         raise Refused(f"{asked} is no Proxmox VE: it has no pveversion", hint="name one of the cluster's nodes")
     itself = machine.machine(answers, sent=reading.sent, received=reading.received)
+    _require_no_timeout(asked, reading, itself)
     if itself.value is None:
         raise NotUnderstood(f"{asked} does not say what it is called")
     name = node_name(itself.value.hostname)
     files = (corosync.conf_cluster(answers), corosync.conf_local(answers))
     confs = [seen.value.conf for seen in files if seen.value]
     if not confs:
+        _require_no_timeout(asked, reading, *files)
         for problem in (seen.problem for seen in files if seen.problem):
             if problem.kind is ProblemKind.NOT_UNDERSTOOD:
                 raise NotUnderstood(f"{asked}: its corosync.conf: {problem.message}")
@@ -104,6 +108,14 @@ def neighbours(reading: NodeReading, asked: str) -> Neighbours:
         host_keys=answers.read("host-keys", "/etc/pve/nodes/*/ssh_known_hosts", _host_keys).value,
         bmc=_bmc(answers),
     )
+
+
+def _require_no_timeout(name: str, reading: NodeReading, *observations: Seen[Any]) -> None:
+    for seen in observations:
+        if seen.kind is ProblemKind.TIMED_OUT:
+            message = f"{name} could not be read: {seen.source} timed out"
+            hint = f"check the load on {name} with uptime, then run this command again"
+            raise TimedOut(name, message, seconds=reading.received - reading.sent, hint=hint)
 
 
 def _host_keys(text: str) -> Mapping[str, tuple[str, ...]]:

@@ -7,8 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.facts.neighbours import SOURCES
+from pvefleet.core.errors import TimedOut
+from pvefleet.facts.neighbours import SOURCES, neighbours
 from tests.support.sources import run
+from tests.support.world import World
 
 
 def said(name: str, folder: Path) -> str:
@@ -41,3 +43,14 @@ def test_the_controller_only_where_the_program_is_there(tmp_path: Path, installe
         program.chmod(0o755)
 
     assert said("bmc", tmp_path) == told
+
+
+@pytest.mark.parametrize("sources", [("conf-local", "conf-cluster"), ("machine",)])
+def test_a_node_whose_sources_timed_out_is_not_taken_for_a_standalone_node(sources: tuple[str, ...]) -> None:
+    world = World(3)
+    world["pve01"].overrides = dict.fromkeys(sources, (124, "", ""))
+    reading = world.look().outcomes[0].value
+    assert reading is not None
+
+    with pytest.raises(TimedOut, match="pve01 could not be read"):
+        neighbours(reading, "pve01")

@@ -1,0 +1,63 @@
+"""``node.record`` does not take a node that could not be read for a node without the agent."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from pvefleet.agent import checks
+from pvefleet.agent.record_command import record
+from pvefleet.agent.report import AgentState
+from pvefleet.core.errors import Refused
+from pvefleet.core.node import CommandResult
+from tests.support.fleets import Wired, fleet_of
+from tests.support.replication_world import ReplicationWorld
+from tests.support.world import NOW, World
+
+TIMEOUT = (124, "", "")
+
+
+class Keeper(Wired):
+    """A node that accepts a black box, and knows nothing about its peers."""
+
+    def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
+        if argv[0] == "python3" or b"merged-keys" in stdin:
+            return CommandResult(0, b"", b"")
+        return super().run(argv, timeout=timeout, stdin=stdin)
+
+
+def test_record_names_the_nodes_on_which_the_agent_lookup_timed_out() -> None:
+    world = World(3)
+    for node in world.nodes.values():
+        node.overrides["agent"] = TIMEOUT
+
+    with pytest.raises(Refused, match="pve01, pve02, pve03 could not be read") as refused:
+        record(fleet_of(world))
+
+    assert "node.install" not in refused.value.hint
+
+
+def test_record_advises_the_installation_if_every_node_answered() -> None:
+    with pytest.raises(Refused, match="has the agent") as refused:
+        record(fleet_of(World(3)))
+
+    assert refused.value.hint == "fab node.install"
+
+
+def test_record_fails_for_a_node_whose_agent_is_unknown_and_writes_the_others() -> None:
+    world = World(3)
+    world["pve01"].overrides["agent"] = (0, f"0.2.0 {NOW:.0f}\n", "")
+    world["pve02"].overrides["agent"] = TIMEOUT
+
+    report = record(replace(fleet_of(world), nodes=tuple(Keeper(world, name) for name in world.listed)))
+
+    assert [(row.node, row.state) for row in report.nodes] == [("pve01", AgentState.DONE), ("pve02", AgentState.FAILED)]
+    assert report.exit_code != 0
+
+
+def test_the_last_known_replicas_are_kept_if_the_replication_state_timed_out() -> None:
+    world = ReplicationWorld(3)
+    world["pve02"].overrides["replication-state"] = TIMEOUT
+
+    assert [gist.node for gist in checks.well_read(world.facts(*checks.SECTIONS))] == ["pve01", "pve03"]
