@@ -13,7 +13,7 @@ from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.failover.checks import sid
-from pvefleet.failover.migration_plan import MigrationMode, destination
+from pvefleet.failover.destination import MigrationMode, destination
 from pvefleet.findings.drain import MIGRATION_WOULD_FAIL
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.ha.move_order import MIGRATE, RELOCATE, MoveOrder, Premise
@@ -50,11 +50,14 @@ class _MoveGuest(Procedure[Premise]):
         for guest in guest_inventory(facts).guests:
             if sid(guest) not in movers or guest.node == self.node:
                 continue
-            if not (why := there.hindrance(guest, by_ha=True, live=self.verb == MIGRATE)):
+            fit = there.fit(guest, by_ha=True, live=self.verb == MIGRATE)
+            if fit.may_try:
                 there.take(guest)
+            if not fit.why:
                 continue
-            fix = "" if there.hindrance(guest, by_ha=True, live=False) else _WHILE_OFF
-            message, names = f"{sid(guest)} cannot go to {self.node}: {why}", {"node": guest.node, "to": self.node}
+            fix = _WHILE_OFF if fit.obstacles and not there.fit(guest, by_ha=True, live=False).why else ""
+            verdict = "cannot go" if fit.obstacles else "may be unable to go"
+            message, names = f"{sid(guest)} {verdict} to {self.node}: {fit.why}", {"node": guest.node, "to": self.node}
             yield MIGRATION_WOULD_FAIL.finding(sid(guest), message, (), fix=fix, guest=self.guest, **names)
 
     def premise(self, facts: ClusterFacts) -> Premise:

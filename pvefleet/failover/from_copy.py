@@ -16,16 +16,18 @@ from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.engine.procedure import REFUSED, Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from pvefleet.failover import placement, takeover
+from pvefleet.failover import takeover
 from pvefleet.failover.decision import Relocated
 from pvefleet.failover.failover_jobs import jobs_around
 from pvefleet.failover.takeover_steps import FOLDERS, switch_step
-from pvefleet.guests import guest_lanes
+from pvefleet.guests import guest_lanes, guest_state
 from pvefleet.guests.copies import copy_of
 from pvefleet.guests.guest_lanes import TASK_SECONDS, PlacedGuest
 from pvefleet.guests.guest_needs import Needs
+from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.replica_tail import Pool, pool_of
 from pvefleet.guests.replication_view import ReplicationView
+from pvefleet.guests.target_node import TargetNode
 from pvefleet.replication.replication_steps import COPY_READS, WITHIN
 
 _SECONDS = 30.0
@@ -60,11 +62,16 @@ class FromCopy:
     held: tuple[str, ...]
 
 
+def promise_of(guest: Relocated) -> GuestPromise:
+    """Return the state in which a guest is left on the node that takes it over."""
+    return GuestPromise(guest.vmid, guest.type, guest.start, guest.target)
+
+
 def from_copy(
     facts: ClusterFacts,
     view: ReplicationView,
     guest: tuple[Needs, str],
-    there: placement.TargetNode,
+    there: TargetNode,
     pools: Mapping[str, Pool | None],
 ) -> FromCopy | str:
     """Return how a guest, by its needs and its own node, goes on from its copy *there*; or why it cannot, a clause."""
@@ -211,10 +218,11 @@ def _move(through: str, old: str, new: str) -> Command:
 def _start_step(one: FromCopy, most: int) -> Step:
     guest = one.guest
     place = PlacedGuest(guest.vmid, guest.type, guest.target)
+    task_ended = partial(detached.none_left, node=guest.target, task=place.task)
     return Step(
         id=f"start/{guest.vmid}",
         title=f"start guest {guest.vmid} on {guest.target}",
-        reads=frozenset({Section.GUESTS, *guest_lanes.READS}),
+        reads=guest_state.READS | guest_lanes.READS,
         gate=(
             partial(takeover.speaks, node=guest.target),
             partial(takeover.taken, node=one.source, vmids=(guest.vmid,)),
@@ -223,6 +231,6 @@ def _start_step(one: FromCopy, most: int) -> Step:
         ),
         act=(place.command("start", most=most),),
         done=(partial(takeover.arrived, guest=guest, runs=True),),
-        settled=(partial(detached.none_left, node=guest.target, task=place.task),),
+        settled=(partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=promise_of(guest)),),
         within=TASK_SECONDS,
     )

@@ -15,7 +15,7 @@ from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster import ssh_trust
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import GuestMove
-from pvefleet.cluster.verdict import Check
+from pvefleet.cluster.verdict import Check, first_unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.words import named
@@ -23,13 +23,15 @@ from pvefleet.engine.procedure import Command, Lane, NothingToDo, Procedure, Ste
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.failover import from_copy, salvage, takeover
+from pvefleet.failover.destination import Migration, MigrationMode
 from pvefleet.failover.from_copy import FromCopy
-from pvefleet.failover.migration_plan import Migration, MigrationMode, MigrationPlan, migration_plan
+from pvefleet.failover.migration_plan import MigrationPlan, migration_plan
 from pvefleet.findings.failover import WRITES_NOBODY_ELSE_HAS
-from pvefleet.guests import guest_lanes, guest_marks, last_copy
+from pvefleet.guests import guest_lanes, guest_marks, guest_state, last_copy
 from pvefleet.guests.copy_fit import WantedCopy, nothing_lost
 from pvefleet.guests.guest_lanes import TASK_SECONDS, Limits, PlacedGuest
 from pvefleet.guests.guest_marks import WORDS
+from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.replication_view import JobPlace, replication_view
 from pvefleet.ha import move_order
 from pvefleet.ha.move_order import MIGRATE, MoveOrder
@@ -118,7 +120,7 @@ class _Migrating(Procedure[Premise]):
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what keeps single guests, and may be accepted."""
         plan = self._plan(facts)
-        yield from plan.last_writes
+        yield from plan.findings
         yield from ssh_trust.strangers(facts, {guest.target for guest in plan.migrations})
         yield from dict.fromkeys(one for order in _orders(plan) for one in order.findings(facts))
 
@@ -139,6 +141,7 @@ class _Migrating(Procedure[Premise]):
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return who goes."""
         plan = self._plan(facts)
+        plan.require_complete()
         where = self.to or "another node"
         if not plan.migrations and not plan.from_copies:
             if plan.staying:
@@ -159,6 +162,17 @@ class _Migrating(Procedure[Premise]):
         return Premise(pve_names[self.to], plan.migrations, plan.from_copies, names, told)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Yield a lane for each guest, then verify all guests: a guest can die while other guests still migrate."""
+        lanes = tuple(self._guest_lanes(premise))
+        yield from lanes
+        if len(lanes) > 1:
+            promises = (
+                *map(_promise, (*premise.trips, *premise.spread)),
+                *(from_copy.promise_of(replica.guest) for replica in premise.from_copies),
+            )
+            yield Lane(guest_state.verification_step(promises), final=True)
+
+    def _guest_lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a lane for each guest: one that fails keeps no other."""
         going = (*premise.trips, *premise.spread)
         targets = {one.ha: one.target for one in going}
@@ -216,10 +230,12 @@ class _Migrating(Procedure[Premise]):
         online = ("--online", "1", "--with-local-disks", "1") if guest.type == "qemu" else ("--restart", "1")
         if guest.type == "qemu" and guest.elsewhere:
             online = (*online, "--force", "1")
+        has_left = partial(takeover.taken, node=guest.source, vmids=(guest.vmid,))
+        task_ended = partial(first_unmet, (has_left, partial(detached.none_left, node=guest.source, task=place.task)))
         return Step(
             id=f"move/{guest.vmid}",
             title=f"migrate {WORDS[guest.type]} {guest.vmid} from {guest.source} to {guest.target}",
-            reads=frozenset({Section.GUESTS, *guest_lanes.READS}),
+            reads=guest_state.READS | guest_lanes.READS,
             gate_reads=COPY_READS,
             gate=(
                 partial(takeover.speaks, node=guest.target),
@@ -229,13 +245,17 @@ class _Migrating(Procedure[Premise]):
             ),
             patience=600.0,
             act=(place.command("migrate", target, *(online if guest.running else ()), most=_LIMITS.node),),
-            done=(partial(takeover.taken, node=guest.source, vmids=(guest.vmid,)),),
+            done=(has_left,),
             settled=(
-                partial(detached.none_left, node=guest.source, task=place.task),
+                partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=_promise(guest)),
                 partial(takeover.arrived, guest=guest, runs=guest.running),
             ),
             within=TASK_SECONDS,
         )
+
+
+def _promise(guest: Migration) -> GuestPromise:
+    return GuestPromise(guest.vmid, guest.type, guest.running, guest.target)
 
 
 def _orders(plan: MigrationPlan) -> tuple[MoveOrder, ...]:

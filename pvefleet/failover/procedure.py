@@ -225,5 +225,4 @@ class Failover(Procedure[Premise]):
         if locked := [one for one in going if one.unlock]:
             yield unlock_step(locked, handover)
         yield from start_steps(going, handover)
-        if machines := [one for one in going if one.start and one.type == "qemu"]:
-            yield health_step(machines)
+        yield health_step(going)

@@ -13,7 +13,9 @@ from pvefleet.facts.detached import FOLDER
 from pvefleet.facts.section import Section
 from pvefleet.failover import takeover
 from pvefleet.failover.decision import Relocated
+from pvefleet.failover.from_copy import promise_of
 from pvefleet.failover.takeover_steps import PROOF, VIEWS_SECONDS, Handover, numbers
+from pvefleet.guests import guest_state
 from pvefleet.guests.guest_lanes import BEGIN_SECONDS, PROGRAMS
 from pvefleet.replication.replication_steps import WITHIN
 
@@ -72,16 +74,18 @@ def start_steps(guests: Sequence[Relocated], handover: Handover) -> tuple[Step, 
     return tuple(steps)
 
 
-def health_step(machines: Sequence[Relocated]) -> Step:
-    """Return the step that asks QEMU once whether the machines that were started work; it changes nothing."""
-    return Step(
-        id="health",
-        title=f"check that {numbers(machines)} can use {'its' if len(machines) == 1 else 'their'} disks",
-        reads=frozenset({Section.MACHINE_STATES}),
+def health_step(guests: Sequence[Relocated]) -> Step:
+    """Return the final verification of all guests. It also asks QEMU whether the started VMs can use their disks."""
+    (step,) = guest_state.verification_step(tuple(map(promise_of, guests)), id="health")
+    vms = tuple(guest for guest in guests if guest.start and guest.type == "qemu")
+    if not vms:
+        return step
+    return replace(
+        step,
+        title=f"{step.title}, and that {numbers(vms)} can use {'its' if len(vms) == 1 else 'their'} disks",
+        reads=step.reads | {Section.MACHINE_STATES},
         recent=True,
-        gate=(),
-        act=(),
-        done=(partial(takeover.machines_work, guests=tuple(machines)),),
+        done=(*step.done, partial(takeover.machines_work, guests=vms)),
         within=VIEWS_SECONDS,
     )
 

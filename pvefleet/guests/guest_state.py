@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster.status import GuestState
-from pvefleet.cluster.verdict import MET, Verdict, unmet
+from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
 from pvefleet.core.words import count, listed
 from pvefleet.engine.procedure import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -19,9 +19,9 @@ from pvefleet.facts.section import Section
 from pvefleet.guests.guest_inventory import Guest
 from pvefleet.guests.guest_state_deviations import Deviation, GuestPromise, Outlook, deviations
 
-__all__ = ["READS", "GuestPromise", "guests_as_promised", "unchanged", "verification_step", "with_verification"]
+__all__ = ["GuestPromise"]
 
-READS = frozenset({Section.GUESTS, Section.HA})
+READS = frozenset({Section.GUESTS, Section.GUEST_TASKS, Section.HA})
 TIMEOUT = 180.0
 """Seconds to wait while nothing visibly happens to a guest. The CRM and the LRM each act once in 10 s."""
 _TRANSITION_TIMEOUT = 4 * 3600.0
@@ -59,6 +59,7 @@ def verification_step(
         within=timeout,
         once=True,
         atomic=True,
+        verifies=True,
     )
     return (step,)
 
@@ -74,6 +75,17 @@ def with_verification(step: Step, promises: Sequence[GuestPromise]) -> Step:
 def guests_as_promised(facts: ClusterFacts, *, promises: Sequence[GuestPromise]) -> Verdict:
     """Check that every guest is in its promised state. The verdict is final if waiting cannot help a guest."""
     return _verdict(deviations(facts, promises))
+
+
+def as_promised_after_task(facts: ClusterFacts, *, task_ended: Check, promise: GuestPromise) -> Verdict:
+    """Check a promise once the run's own task for the guest has ended. Until then the guest is not judged."""
+    task = task_ended(facts)
+    if not (task.met or task.final):
+        return task
+    verdict = guests_as_promised(facts, promises=(promise,))
+    if task.met:
+        return verdict
+    return task if verdict.met else replace(task, why=f"{task.why}; {verdict.why}")
 
 
 def _as_promised_or_in_transition(facts: ClusterFacts, *, promises: Sequence[GuestPromise]) -> Verdict:

@@ -4,17 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from enum import IntEnum
 
 from pvefleet.cluster.ha_view import ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.status import GuestState
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_tasks import GuestTask
 from pvefleet.guests.guest_inventory import Guest, guest_inventory
 from pvefleet.guests.guest_marks import WORDS
 
 _HA_TYPES = {"qemu": "vm", "lxc": "ct"}
 _HA_TRANSITIONS = frozenset({"migrate", "relocate", "request_start", "request_start_balance", "request_stop"})
+_RELATED_SECONDS = 600
+"""A failed task is quoted if it ended at most this long before the guest's last task."""
+_RETRY_SECONDS = 120
+"""After a task has failed, HA's next attempts do not count as progress for this long. HA retries without a limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +81,14 @@ class Deviation:
     reason: str
 
 
+@dataclass(frozen=True, slots=True)
+class _FinishedTask:
+    ended_at: int
+    age: float
+    node: str
+    task: GuestTask
+
+
 def deviations(facts: ClusterFacts, promises: Iterable[GuestPromise]) -> tuple[Deviation, ...]:
     """Return a deviation for each promise that is not seen to hold."""
     observer = _Observer(facts)
@@ -91,6 +105,20 @@ class _Observer:
         self._running_on = {vmid: (node,) for vmid, node in inventory.ghosts} | dict(inventory.twice)
         self._ha = ha_view(facts, membership(facts))
         self._nodes = {node.name: node for node in facts.nodes}
+        self._tasks_read: set[str] = set()
+        self._active_tasks: dict[int | str, str] = {}
+        """The running task by guest ID; by node name for a task that handles all guests of that node."""
+        self._finished_tasks: dict[int | None, list[_FinishedTask]] = {}
+        for node in facts.seen:
+            if not (node.guest_tasks and (listing := node.guest_tasks.value)):
+                continue
+            self._tasks_read.add(node.name)
+            for task in listing.tasks:
+                if task.ended_at is None:
+                    self._active_tasks[task.vmid or node.name] = f"task {task.type} is running on {node.name}"
+                else:
+                    finished = _FinishedTask(task.ended_at, listing.clock - task.ended_at, node.name, task)
+                    self._finished_tasks.setdefault(task.vmid, []).append(finished)
 
     def deviation(self, promise: GuestPromise) -> Deviation | None:
         guest = self._guests.get(promise.vmid)
@@ -103,14 +131,29 @@ class _Observer:
             observed = f"{promise.label} is {guest.detail} on {guest.node}, but HA has not confirmed it"
         else:
             observed = f"{self._observed(promise, guest)}, expected {promise.expected}"
+        owner = guest.node if guest else ""
+        active_task = self._active_tasks.get(promise.vmid) or self._active_tasks.get(owner, "")
+        failures = self._failed_tasks(promise.vmid)
         if outlook is None:
-            outlook = Outlook.UNDECIDED if ha_state or strays or not known else Outlook.AT_REST
+            at_rest = known and owner in self._tasks_read and not (ha_state or strays)
+            outlook = Outlook.AT_REST if at_rest else Outlook.UNDECIDED
+        if outlook is not Outlook.HA_ERROR and (active_task or outlook is Outlook.IN_TRANSITION):
+            retrying = any(failure.age < _RETRY_SECONDS for failure in failures)
+            outlook = Outlook.UNDECIDED if retrying else Outlook.IN_TRANSITION
         details = [f"a process of the guest runs on {', '.join(strays)}"] if strays else []
-        details += [ha_state] if ha_state else []
+        details += filter(None, (ha_state, active_task, *map(_quote, failures)))
+        if known and owner not in self._tasks_read:
+            details.append(f"the task logs of {owner} could not be read")
         reason = f"{observed} ({'; '.join(details)})" if details else observed
         if outlook is Outlook.HA_ERROR:
             reason += f". To recover it: fab ha.recover {promise.vmid}"
         return Deviation(promise, outlook, reason)
+
+    def _failed_tasks(self, vmid: int) -> list[_FinishedTask]:
+        """Return the last failure of each task type, unless it was long before the guest's last task."""
+        tasks = sorted(self._finished_tasks.get(vmid, ()), key=lambda finished: finished.ended_at)
+        related = (finished for finished in tasks if finished.ended_at >= tasks[-1].ended_at - _RELATED_SECONDS)
+        return list({finished.task.type: finished for finished in related if finished.task.errors}.values())
 
     def _observed(self, promise: GuestPromise, guest: Guest | None) -> str:
         if guest is None and self._guest_list_read:
@@ -151,6 +194,11 @@ class _Observer:
         if guest is not None and service.node != guest.node:
             return Outlook.UNDECIDED, f"{state} on {service.node}"
         return None if agrees else Outlook.UNDECIDED, state
+
+
+def _quote(failure: _FinishedTask) -> str:
+    ended = datetime.fromtimestamp(failure.ended_at, tz=UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    return f"task {failure.task.type} failed on {failure.node} at {ended}: {', '.join(failure.task.errors)}"
 
 
 def _matches(promise: GuestPromise, guest: Guest) -> bool:

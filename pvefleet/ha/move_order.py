@@ -9,22 +9,20 @@ from functools import partial
 from pvefleet.cluster.ha_status import RuleKind
 from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.verdict import Verdict
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.engine.procedure import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
 from pvefleet.findings.drain import GUEST_IN_THE_WAY, GUESTS_GO_ALONG, HA_TAKES_NO_ORDERS, HA_WOULD_MOVE_IT_BACK
+from pvefleet.guests import guest_state
+from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.ha import ha_orders
-from pvefleet.ha.guest_steps import obeyed
+from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.ha_conflicts import Constraint, kept_together
 from pvefleet.ha.ha_placement import judge
 
 MIGRATE, RELOCATE = "migrate", "relocate"
-_HOW = {
-    MIGRATE: "a machine that runs goes live, a container by a short stop",
-    RELOCATE: "shut down here, after 60 s by force, and started there",
-}
 _PATIENCE = 300.0
 _WITHIN = 4 * 3600.0
 """A machine with much memory, or with local disks, takes its time."""
@@ -40,6 +38,8 @@ class Premise:
         along: guests that are kept together with it.
         state: what HA wants of it.
         home: what the cluster calls *source*.
+        stopped_along: the guests of *along* that HA keeps stopped. None in the journal of an older release, which
+            made no promise for *along*.
     """
 
     sid: str
@@ -49,6 +49,14 @@ class Premise:
     along: tuple[str, ...]
     state: str
     home: str = ""
+    stopped_along: tuple[str, ...] | None = None
+
+    def promises(self, node: str) -> tuple[GuestPromise, ...]:
+        """Return the state of each guest once the order has moved it to *node*."""
+        running = {self.sid: self.state == "started"}
+        if self.stopped_along is not None:
+            running |= {sid: sid not in self.stopped_along for sid in self.along}
+        return tuple(GuestPromise.for_resource(sid, running=runs, node=node) for sid, runs in running.items())
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,9 +118,11 @@ class MoveOrder:
             raise Refused(f"HA takes no guest to {self.node}: it calls that node {state}")
         through = "" if service.node == self.node else view.manager.master_node or ""
         names = {one.name: one.pve_name for one in facts.nodes}
-        state = "stopped" if resource.state in ("stopped", "disabled") else "started"
+        stopped = {name for name, other in (view.resources or {}).items() if other.state in ("stopped", "disabled")}
+        state = "stopped" if sid in stopped else "started"
         along, home = _along(_followed(view), sid), names.get(service.node, service.node)
-        return Premise(sid, service.node, through, names[self.node], along, state, home)
+        stopped_along = tuple(other for other in along if other in stopped)
+        return Premise(sid, service.node, through, names[self.node], along, state, home, stopped_along)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield the one step; none where the guest is there already."""
@@ -122,19 +132,30 @@ class MoveOrder:
             yield Lane((replace(step, undo=replace(back, id=f"{step.id}/back")),))
 
     def _step(self, premise: Premise, node: str, pve_name: str) -> Step:
-        sids = (premise.sid, *premise.along)
+        sids, promises = (premise.sid, *premise.along), premise.promises(node)
+        how = "a machine that runs goes live, a container by a short stop"
+        if self.verb == RELOCATE:
+            how = f"a running guest is shut down and started there ({shutdown_warning(sids)})"
         return Step(
             id=f"{self.verb}/{premise.sid}",
-            title=f"have HA {self.verb} {', '.join(sids)} to {node}: {_HOW[self.verb]}",
-            reads=frozenset({Section.HA}),
+            title=f"have HA {self.verb} {', '.join(sids)} to {node}: {how}",
+            reads=guest_state.READS,
             gate=(ha_orders.takes_orders, *(partial(ha_orders.carries_out, sid=sid) for sid in sids)),
             patience=_PATIENCE,
             act=(ha_orders.move(premise.through, self.verb, premise.sid, pve_name),),
-            done=(partial(ha_orders.is_on, sid=premise.sid, node=node),),
-            settled=(partial(obeyed, sid=premise.sid, state=premise.state),),
+            done=(partial(_has_moved, promise=promises[0]),),
+            settled=(partial(guest_state.guests_as_promised, promises=promises),),
             within=_WITHIN,
             atomic=True,
         )
+
+
+def _has_moved(facts: ClusterFacts, *, promise: GuestPromise) -> Verdict:
+    """Check that HA has the guest on the promised node. If the move has failed, report the guest's state and tasks."""
+    verdict = ha_orders.is_on(facts, sid=promise.sid, node=promise.node)
+    if not verdict.final:
+        return verdict
+    return replace(verdict, why=guest_state.guests_as_promised(facts, promises=(promise,)).why or verdict.why)
 
 
 def _sid(facts: ClusterFacts, view: HaView, guest: str) -> str:

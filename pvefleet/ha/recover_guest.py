@@ -18,8 +18,11 @@ from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.ha import GUESTS_SHUT_DOWN_BY_HA
+from pvefleet.guests import guest_state
 from pvefleet.guests.guest_inventory import guest_inventory
+from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.ha import ha_orders, rule_steps
+from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.guest_steps import DISABLED, STARTED, STOPPED, HaGuest, HaSettings, change, obeyed, writer
 from pvefleet.ha.recover_ways import KEEP, RESTART, STOP, WIDEN, ways
 from pvefleet.ha.rule_settings import require_groups, require_rules
@@ -123,16 +126,23 @@ class RecoverGuest(Procedure[Premise]):
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield the steps."""
         if self.way == WIDEN:
-            yield Lane(_widen(premise))
+            yield Lane((*_widen(premise), *_verification(premise, running=premise.before.state == STARTED)))
         elif self.way == STOP:
-            yield Lane((_stopped(premise),))
+            yield Lane((replace(_stopped(premise), atomic=True),))
         else:
             out = self.way == KEEP or premise.astray
             first = replace(_out(premise) if out else _stopped(premise), until=_BACK, undo=None)
             if self.way == RESTART:
                 able = partial(unlocked, vmid=premise.vmid)
                 first = replace(first, gate=(*first.gate, able), gate_reads=frozenset({Section.GUEST_CONFIGS}))
-            yield Lane((first, _back(premise, None if out else replace(premise.before, state=DISABLED))))
+            back = _back(premise, None if out else replace(premise.before, state=DISABLED))
+            yield Lane((first, back, *_verification(premise, running=True)))
+
+
+def _verification(premise: Premise, *, running: bool) -> tuple[Step, ...]:
+    """Return the last step. No node is promised, because HA relocates a guest whose start fails."""
+    promise = GuestPromise.for_resource(premise.sid, running=running)
+    return guest_state.verification_step((promise,), timeout=_UNTIL_STARTED)
 
 
 def _rules(facts: ClusterFacts, one: Stranded) -> tuple[RuleChange, ...]:
@@ -143,32 +153,26 @@ def _rules(facts: ClusterFacts, one: Stranded) -> tuple[RuleChange, ...]:
 
 
 def _widen(premise: Premise) -> tuple[Step, ...]:
-    """Return the steps that change the rules. The last one is over when HA has started the guest."""
-    *others, last = (
-        rule_steps.change(one.name, one.before, one.after, through=premise.through, strange=one.strange)
-        for one in premise.rules
+    """Return the steps that change the rules."""
+    steps = (
+        rule_steps.change(rule.name, rule.before, rule.after, through=premise.through, strange=rule.strange)
+        for rule in premise.rules
     )
-    state = STARTED if premise.before.state == STARTED else STOPPED
-    runs = partial(obeyed, sid=premise.sid, state=state)
-    last = replace(last, settled=(*last.settled, runs), within=_UNTIL_STARTED)
     gate: tuple[Check, ...] = (ha_orders.takes_orders, partial(not_running, vmid=premise.vmid))
-    return tuple(
-        replace(step, gate=(*step.gate, *gate), gate_reads=frozenset({Section.GUESTS})) for step in (*others, last)
-    )
+    return tuple(replace(step, gate=(*step.gate, *gate), gate_reads=frozenset({Section.GUESTS})) for step in steps)
 
 
 def _stopped(premise: Premise) -> Step:
     """Return the step by which HA forgets the error, or waits for a node no longer; a guest that runs is shut down."""
     after = HaGuest(premise.sid, premise.shown, premise.before, replace(premise.before, state=DISABLED))
     title = f"have HA {'shut down' if premise.running else 'leave off'} {premise.shown}, and forget what was"
+    if premise.running:
+        title += f" ({shutdown_warning((premise.sid,))})"
     step = change((after,), through=premise.through, id=_STOP, title=title)
-    seen_off = (partial(is_off, vmid=premise.vmid),) if premise.running else ()
-    return replace(
-        step,
-        reads=step.reads | {Section.GUESTS},
-        gate=(*step.gate, ha_orders.takes_orders),
-        settled=(partial(forgotten, sid=premise.sid), *seen_off),
-    )
+    step = replace(step, gate=(*step.gate, ha_orders.takes_orders), settled=(partial(forgotten, sid=premise.sid),))
+    # A guest that was not running may be on a node that is down, where its state cannot be read.
+    promises = (GuestPromise.for_resource(premise.sid, running=False),) if premise.running else ()
+    return guest_state.with_verification(step, promises)
 
 
 def _out(premise: Premise) -> Step:
@@ -193,9 +197,19 @@ def _back(premise: Premise, now: HaSettings | None) -> Step:
         gate=(*step.gate, cleared),
         patience=_UNTIL_CLEARED,
         done=(*step.done, partial(_taken_up, sid=premise.sid)),
+        settled=(partial(_start_attempt_over, sid=premise.sid),),
         within=_UNTIL_STARTED,
         undo=None,
     )
+
+
+def _start_attempt_over(facts: ClusterFacts, *, sid: str) -> Verdict:
+    """Check that HA has started the guest or has set ``error`` again.
+
+    The verification step reports the error. Failing here would leave the run open and block the next ``ha.recover``.
+    """
+    verdict = obeyed(facts, sid=sid, state=STARTED)
+    return MET if verdict.final else verdict
 
 
 def _taken_up(facts: ClusterFacts, *, sid: str) -> Verdict:
@@ -222,12 +236,6 @@ def not_running(facts: ClusterFacts, *, vmid: int) -> Verdict:
     there = [one.node for one in inventory.guests if one.vmid == vmid and one.state is GuestState.RUNNING]
     there += [node for number, node in inventory.ghosts if number == vmid]
     return unmet(f"{vmid} runs on {there[0]}") if there else MET
-
-
-def is_off(facts: ClusterFacts, *, vmid: int) -> Verdict:
-    """Is a guest seen to be off?"""
-    guest = next((one for one in guest_inventory(facts).guests if one.vmid == vmid), None)
-    return MET if guest and guest.state is GuestState.STOPPED else unmet(f"{vmid} is not seen to be off")
 
 
 def unlocked(facts: ClusterFacts, *, vmid: int) -> Verdict:

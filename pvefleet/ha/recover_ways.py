@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from pvefleet.cluster.ha_status import RuleKind
 from pvefleet.cluster.status import GuestState
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.recover_report import Way
 from pvefleet.ha.rule_steps import RuleChange, told
 from pvefleet.ha.stranded import Stranded, Trouble, Widening, widening
@@ -35,9 +36,11 @@ def _of_error(one: Stranded) -> Iterator[Way]:
         does = "take it out of HA and put it back: it runs on"
         yield _way(one, KEEP, does, "nothing; for half a minute nobody would recover it")
         if not one.astray:
-            yield _way(one, RESTART, "have HA shut it down and start it anew", "it is down for a minute or more")
+            warning = shutdown_warning((one.sid,))
+            does = "have HA shut it down and start it anew"
+            yield _way(one, RESTART, does, f"{warning}; it is down for a minute or more")
             does = "have HA shut it down, to mend it"
-            yield _way(one, STOP, does, f"it is down until fab ha.set {vmid} --state started")
+            yield _way(one, STOP, does, f"{warning}; it is down until fab ha.set {vmid} --state started")
     elif one.guest.state is GuestState.STOPPED:
         yield _way(one, RESTART, "have HA start it", "nothing; it fails again where the cause is still there")
         if not one.astray:

@@ -35,13 +35,14 @@ from pvefleet.findings.snapshots import (
     ROLLBACK_OBSTACLES_UNKNOWN,
     ROLLBACK_ONLY_STOPS_GUEST,
 )
-from pvefleet.guests import guest_marks
+from pvefleet.guests import guest_marks, guest_state
 from pvefleet.guests.guest_inventory import Guest
 from pvefleet.guests.guest_lanes import PROGRAMS, READS, TASK_SECONDS, PlacedGuest
 from pvefleet.guests.guest_marks import WORDS
+from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.guest_storages import is_chain, volumes_of
 from pvefleet.guests.snapshot_disks import REPLICATION, datasets, jobs_of, lacking, pools, view
-from pvefleet.ha import ha_commands
+from pvefleet.ha import ha_commands, ha_orders
 from pvefleet.ha.ha_commands import GivenUp
 from pvefleet.snapshots import snapshot_guests, volume_orphans
 from pvefleet.snapshots.delete_snapshots import Going, JobToRun, deletions, going_of, job_to_run, replicate
@@ -67,6 +68,7 @@ class Premise:
         wanted: what HA wants of it; empty where it is not under HA.
         jobs: replication jobs that follow afterwards.
         given_up: the guest, where HA has it in error.
+        promises: the guest's state at the end; empty in the journal of an older release.
     """
 
     place: PlacedGuest
@@ -74,6 +76,7 @@ class Premise:
     wanted: str
     jobs: tuple[JobToRun, ...]
     given_up: tuple[GivenUp, ...] = ()
+    promises: tuple[GuestPromise, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,13 +132,19 @@ class RollbackGuest(Procedure[Premise]):
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return the guest, what goes before, and who follows."""
         guest = snapshot_guests.only(facts, self.guest)
-        newer = in_the_way(facts, guest, snapshot_called(guest, self.snapshot))
+        snapshot = snapshot_called(guest, self.snapshot)
+        newer = in_the_way(facts, guest, snapshot)
         # Where nobody could say, a finding refuses it.
         wanted = _wanted(facts, guest) or ""
         jobs = [job_to_run(facts, place) for place in jobs_of(facts, guest) if not stuck_job(facts, place)]
         going = going_of(facts, guest, newer.ours, self.accepted)
         given_up = ha_commands.given_up(facts, sids=(_sid(guest),))
-        return Premise(PlacedGuest(guest.vmid, guest.type, guest.node), going, wanted, tuple(jobs), given_up)
+        promise = GuestPromise(guest.vmid, guest.type, self.start or snapshot.vmstate, guest.node)
+        if wanted not in ("", ha_commands.IGNORED) and ha_orders.takes_orders(facts).met:
+            # HA enforces its requested state afterwards, and may start the guest on another node.
+            promise = replace(promise, running=wanted not in ("stopped", ha_commands.DISABLED), node="")
+        place = PlacedGuest(guest.vmid, guest.type, guest.node)
+        return Premise(place, going, wanted, tuple(jobs), given_up, (promise,))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane: newer snapshots, the rollback, replication; around them the guest is left alone by HA."""
@@ -150,7 +159,7 @@ class RollbackGuest(Procedure[Premise]):
         # Waited for before HA looks away, not meanwhile.
         free = partial(guest_marks.free, node=place.node, vmid=place.vmid)
         first = replace(first, gate=(*first.gate, free), gate_reads=first.gate_reads | READS, patience=self.wait)
-        yield Lane((first, *others))
+        yield Lane((first, *others, *guest_state.verification_step(premise.promises)))
 
     def _roll_back(self, place: PlacedGuest) -> Step:
         node, vmid = place.node, place.vmid

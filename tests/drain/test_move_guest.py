@@ -41,7 +41,7 @@ def moves(stage: Stage, _name: str, argv: list[str]) -> None:
     """A guest that HA has begun to move is there ten seconds later."""
     if argv[0] != "ha-manager" or not (stage.root / "begun").exists():
         return
-    assert isinstance(stage.world, HaWorld)
+    assert isinstance(stage.world, DrainWorld)
     (stage.root / "begun").unlink()
     _, _, verb, sid, node = argv
     service = stage.world.ha.manager["service_status"][sid]
@@ -51,6 +51,10 @@ def moves(stage: Stage, _name: str, argv: list[str]) -> None:
         del service["target"]
         service["state"] = "started"
         if not (stage.root / "fails").exists():
+            source, vmid = service["node"], int(sid[3:])
+            confs = stage.world.shared.confs
+            confs[node, "qemu", vmid] = confs.pop((source, "qemu", vmid))
+            stage.world[node].vms[vmid] = stage.world[source].vms.pop(vmid)
             service["node"] = node
 
     stage.later(10.0, arrives)
@@ -132,7 +136,7 @@ def test_a_guest_that_ha_puts_back_has_failed_to_go(tmp_path: Path) -> None:
     report = run(stage, MigrateGuest("100", "pve03"))
 
     assert report.state is RunState.PARTLY
-    assert report.steps[0].why == "HA has left vm:100 on pve02: the task's log there says why"
+    assert report.steps[0].why == "VM 100 is running on pve02, expected running on pve03 (HA state: started)"
     assert len(stage.asked) == 1
 
 

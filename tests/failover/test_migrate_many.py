@@ -37,7 +37,7 @@ def arrives(stage: DrainStage, sid: str, node: str) -> None:
     stage.go(sid, node)
     service: Any = stage.manager["service_status"][sid]  # type: ignore[index]
     service["state"] = "started"
-    del service["target"]
+    service.pop("target", None)
 
 
 @pytest.fixture

@@ -21,6 +21,7 @@ from pvefleet.guests import guest_state
 from pvefleet.guests.guest_state import GuestPromise, guests_as_promised, verification_step
 from tests.support.ha_world import HaWorld
 from tests.support.stage import Stage
+from tests.support.task_logs import add_task
 from tests.support.world import NOW
 
 RUNNING = GuestPromise(100, "qemu", running=True)
@@ -139,6 +140,40 @@ def test_a_process_on_another_node_breaks_the_promise(status: str, promise: Gues
     assert "a process of the guest runs on pve03" in verdict.why
 
 
+def test_a_failed_task_is_quoted_from_the_node_where_it_ran_unless_it_is_unrelated() -> None:
+    world = with_vm("stopped")
+    add_task(world["pve01"], "qmshutdown", 100, "got timeout", age=86400)
+    add_task(world["pve03"], "qmstart", 100, "start failed", "bridge 'vmbr9' does not exist", age=40)
+    add_task(world["pve03"], "qmigrate", 100, "OK", age=20)
+    add_task(world["pve02"], "qmstart", 101, "another guest's failure")
+
+    assert judge(world, RUNNING).why == (
+        "VM 100 is stopped on pve02, expected running "
+        "(task qmstart failed on pve03 at 2026-11-18T11:06:00Z: bridge 'vmbr9' does not exist, start failed)"
+    )
+
+
+@pytest.mark.parametrize(("kind", "vmid"), [("qmstart", 100), ("startall", "")])
+def test_a_non_ha_guest_is_waited_for_while_a_task_may_start_it(kind: str, vmid: int | str) -> None:
+    world = with_vm("stopped")
+    add_task(world["pve02"], kind, vmid, None)
+
+    verdict = judge(world, RUNNING)
+
+    assert (verdict.met, verdict.final) == (False, False)
+    assert f"task {kind} is running on pve02" in verdict.why
+
+
+def test_unread_task_logs_neither_block_a_pass_nor_allow_an_early_failure() -> None:
+    world = with_vm("stopped")
+    world["pve02"].overrides["guest-task-logs"] = TIMED_OUT
+
+    assert judge(world, STOPPED).met
+    assert judge(world, RUNNING) == Verdict(
+        False, "VM 100 is stopped on pve02, expected running (the task logs of pve02 could not be read)"
+    )
+
+
 def test_many_failed_guests_are_all_named() -> None:
     world = HaWorld()
     world["pve02"].vms = dict.fromkeys(range(100, 108), "stopped")
@@ -209,6 +244,17 @@ def test_the_step_stops_waiting_when_ha_sets_error_and_releases_the_lease(tmp_pa
     assert "HA state: error" in report.steps[-1].why
     assert stage.now - NOW < guest_state.TIMEOUT
     assert not copies.look(stage.process("two").site()).leases
+
+
+def test_the_step_does_not_wait_for_hours_while_ha_retries_a_failing_migration(tmp_path: Path) -> None:
+    world = with_ha_vm(state="migrate", service={"target": "pve01"})
+    add_task(world["pve02"], "qmigrate", 100, "migration aborted", "2026-11-21 03:21:04 ERROR: no route to host")
+
+    stage, report = run(tmp_path, world)
+
+    assert report.exit_code is ExitCode.NEEDS_HANDS
+    assert "no route to host" in report.steps[-1].why
+    assert stage.now - NOW < 2 * guest_state.TIMEOUT
 
 
 def test_the_step_fails_after_its_timeout_if_ha_leaves_the_guest_on_another_node(tmp_path: Path) -> None:

@@ -168,7 +168,7 @@ def test_the_rule_that_keeps_it_off_is_widened(tmp_path: Path, apart: bool, why:
 
     assert reason == ["pve02 was fenced", f"no node may take it: {why}"]
     assert known["widen"].costs.startswith("it runs on pve0")
-    assert [step.commands for step in plan(stage, "widen").steps] == [(f"pve01: {order}",)]
+    assert [step.commands for step in plan(stage, "widen").steps] == [(f"pve01: {order}",), ()]
 
 
 def test_the_node_that_has_its_copy_is_the_one_that_comes_to_the_rule(tmp_path: Path) -> None:
@@ -184,7 +184,7 @@ def test_the_node_that_has_its_copy_is_the_one_that_comes_to_the_rule(tmp_path: 
         "the rules stay so until you change them back"
     )
     order = "pve01: ha-manager rules set node-affinity license --nodes=pve02,pve03"
-    assert [step.commands for step in plan(stage, "widen").steps] == [(order,)]
+    assert [step.commands for step in plan(stage, "widen").steps] == [(order,), ()]
 
 
 def test_no_rule_is_widened_for_a_guest_that_would_not_run_elsewhere(tmp_path: Path) -> None:

@@ -149,7 +149,7 @@ def test_a_write_that_fails_stops_it_before_the_guest_is_stopped(tmp_path: Path)
 
     report = run(stage, back())
 
-    (step,) = report.steps
+    step = report.steps[0]
     assert step.why == "pve01 said: /etc/pve takes no writes: the guest would be stopped, and nothing more"
     assert (report.state, stage.run, stage.guests["pve01"].vms[100]) == (RunState.REFUSED, [], "running")
 
@@ -166,7 +166,7 @@ def test_a_guest_under_ha_is_left_alone_for_the_time(tmp_path: Path) -> None:
 
     report = run(stage, back())
 
-    assert [step.id for step in report.steps] == ["ha/ignore/vm:100", "rollback/100", "ha/back/vm:100"]
+    assert [step.id for step in report.steps] == ["ha/ignore/vm:100", "rollback/100", "ha/back/vm:100", "verify"]
     assert report.state is RunState.DONE
     assert "state started" in stage.guests.ha.resources
 
@@ -179,7 +179,7 @@ def test_replication_follows(tmp_path: Path) -> None:
 
     report = run(stage, back())
 
-    assert {step.id: step.phase for step in report.steps} == {"rollback/100": "done", "run/100-0": "done"}
+    assert {step.id: step.phase for step in report.steps[:-1]} == {"rollback/100": "done", "run/100-0": "done"}
 
 
 def test_a_job_without_its_own_snapshot_runs_before_newer_ones_are_deleted_and_again_afterwards(tmp_path: Path) -> None:
@@ -188,7 +188,7 @@ def test_a_job_without_its_own_snapshot_runs_before_newer_ones_are_deleted_and_a
     report = run(stage, back("two"), NEWER)
 
     steps = ["before/run/100-0", "delete/100/three", "rollback/100", "run/100-0"]
-    assert [(step.id, step.phase) for step in report.steps] == [(step, "done") for step in steps]
+    assert [(step.id, step.phase) for step in report.steps[:-1]] == [(step, "done") for step in steps]
 
 
 def test_a_backup_is_waited_for_before_ha_looks_away(tmp_path: Path) -> None:

@@ -100,6 +100,7 @@ class SnapshotStage(Stage):
         seconds: how long a task takes.
         fails: guests whose tasks fail, with what they say.
         dies: guests whose tasks are killed in the middle.
+        cannot_start: guests whose start fails. HA ends in ``error`` for them.
         most: how many tasks each node has had at the same time.
         run: every task that began, as its command line.
     """
@@ -107,6 +108,7 @@ class SnapshotStage(Stage):
     seconds: float = 1.0
     fails: dict[int, str] = field(default_factory=dict)
     dies: set[int] = field(default_factory=set)
+    cannot_start: set[int] = field(default_factory=set)
     most: Counter[str] = field(default_factory=Counter)
     run: list[str] = field(default_factory=list)
 
@@ -161,10 +163,19 @@ class SnapshotStage(Stage):
             self.guests.obey(argv)
             if "ignored" in argv:
                 self.later(5.0, lambda: self.guests.ha.manager["service_status"].pop(argv[2], None))
+            elif "started" in argv:
+                running = self._start(node, int(argv[2][3:]))
+                state = {"state": "started", "running": 1} if running else {"state": "error"}
+                self.guests.ha.manager["service_status"][argv[2]] = {"node": node, "uid": argv[2], **state}
         if argv[0] == "pvesr":
             replication_stage.pvesr(self, node, argv)
             vmid = int(argv[2].partition("-")[0])
             self.later(replication_stage.PASS + 1, lambda: self._copies(vmid, node))
+
+    def _start(self, node: str, vmid: int) -> bool:
+        if vmid not in self.cannot_start:
+            self.guests[node].vms[vmid] = "running"
+        return vmid not in self.cannot_start
 
     def _copies(self, vmid: int, node: str) -> None:
         """A run makes a snapshot that bears the time at which it began, and copies afterwards."""
@@ -233,6 +244,8 @@ class SnapshotStage(Stage):
         elif job.argv[1] == "rollback" and not failure:
             conf.options["parent"] = name
             self._disks_back(node, job.vmid, name)
+            if "--start" in job.argv or "vmstate" in conf.snapshots[name]:
+                self._start(node, job.vmid)
         elif not failure:
             del conf.snapshots[name]
             self._drop(node, job.vmid, name)

@@ -1,0 +1,16 @@
+"""What a plan has to say when HA shuts a guest down. HA passes its own timeout, so ``down=`` does not apply."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+_WARNINGS = {
+    "vm": "HA forces a VM off after 60 s",
+    "ct": "a container gets 60 s and is not forced off",
+}
+
+
+def shutdown_warning(sids: Iterable[str]) -> str:
+    """Return what happens to these HA resources if they do not shut down in time."""
+    types = {sid.partition(":")[0] for sid in sids}
+    return "; ".join(warning for kind, warning in _WARNINGS.items() if kind in types)

@@ -1,0 +1,229 @@
+"""Failover, migration, recovery and rollback fail, and name the guest, if it does not end in its planned state."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.core.errors import ExitCode
+from pvefleet.drain.move_guest import MigrateGuest, RelocateGuest
+from pvefleet.engine import copies, planning, runs
+from pvefleet.failover.checks import Wish
+from pvefleet.failover.migrate import Failback, Migrate, Switchover
+from pvefleet.failover.procedure import Failover
+from pvefleet.ha.recover_guest import RecoverGuest
+from pvefleet.snapshots.rollback_guest import RollbackGuest
+from tests.drain.test_move_guest import staged as managed
+from tests.ha.test_recover import given_up
+from tests.snapshots.test_rollback_guest import world as with_snapshots
+from tests.support import drain_stage, failover_stage, snapshot_stage
+from tests.support.failover_world import FailoverWorld
+from tests.support.stage import Killed, Process, Stage
+from tests.support.takeover import take_up
+from tests.support.task_logs import add_task
+from tests.support.world import NOW
+
+RUN = "20261121-032104-0001"
+NO_BRIDGE = "bridge 'vmbr9' does not exist"
+
+
+def plan(stage: Stage, procedure: Any) -> PlanReport:
+    return planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), ()).report
+
+
+def run(process: Process, procedure: Any, run_id: str = RUN) -> RunReport:
+    planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    assert planned.report.refusals == (), planned.report
+    return runs.start(planned, process.site(), run_id)
+
+
+def failure(stage: Stage, report: RunReport) -> str:
+    """Return why the run failed, after checking its exit code and that it has released the lease."""
+    assert report.exit_code is ExitCode.NEEDS_HANDS, report.steps
+    assert not copies.look(stage.process("leases").site()).leases
+    return "; ".join(step.why for step in report.steps if step.phase == "stuck")
+
+
+def when(stage: Stage, condition: Callable[[], object], event: Callable[[], None]) -> None:
+    """Let *event* happen once, as soon as *condition* holds."""
+    if condition():
+        event()
+    else:
+        stage.later(0.05, lambda: when(stage, condition, event))
+
+
+def crash(stage: Stage, node: str, vmid: int) -> None:
+    machine = stage.world[node]
+    (machine.vms if vmid in machine.vms else machine.containers)[vmid] = "stopped"
+
+
+def services(stage: Stage) -> Any:
+    return stage.world.ha.manager["service_status"]  # type: ignore[attr-defined]
+
+
+@pytest.mark.parametrize("procedure", [Migrate("pve01", "101"), Switchover("pve02", "101"), Failback("pve02", "101")])
+def test_a_guest_that_is_down_after_its_migration_fails_without_a_long_wait(procedure: Any, tmp_path: Path) -> None:
+    stage = failover_stage.returned(tmp_path)
+    target = stage.world[procedure.to]
+    add_task(target, "qmstart", 101, "start failed: QEMU exited with code 1", NO_BRIDGE)
+    migrated = stage.migrated
+
+    def arrives_and_crashes(vmid: int, source: str, node: str) -> None:
+        migrated(vmid, source, node)
+        crash(stage, node, vmid)
+
+    stage.migrated = arrives_and_crashes  # type: ignore[assignment]
+
+    reason = failure(stage, run(stage.process("one"), procedure))
+
+    assert f"VM 101 is stopped on {target.name}, expected running on {target.name}" in reason
+    assert NO_BRIDGE in reason
+    assert stage.now - NOW < 600
+
+
+def test_a_guest_that_dies_while_another_guest_still_migrates_is_noticed(tmp_path: Path) -> None:
+    stage = drain_stage.cluster(tmp_path)
+    migrate = stage.migrate
+
+    def slow_container(vmid: int, source: str, target: str) -> None:
+        migrate(vmid, source, target)
+        if vmid == 102:
+            seconds, arrival = stage._due.pop()
+            stage._due.append((seconds + 60, arrival))
+            stage.later(30.0, lambda: crash(stage, "pve01", 100))
+
+    stage.migrate = slow_container  # type: ignore[method-assign]
+
+    report = run(stage.process("one"), Migrate("pve01", "100,102"))
+
+    assert failure(stage, report) == "VM 100 is stopped on pve01, expected running on pve01"
+
+
+def test_a_single_migration_has_no_separate_verification_step(tmp_path: Path) -> None:
+    assert [step.id for step in plan(drain_stage.cluster(tmp_path), Migrate("pve01", "100")).steps] == ["move/100"]
+
+
+def test_a_failover_notices_a_dead_container_although_its_last_start_step_is_skipped(tmp_path: Path) -> None:
+    world = FailoverWorld()
+    world.guest(100, {"pve03": 120})
+    conf = "memory: 512\nonboot: 1\nstartup: order=1\nrootfs: nas:101/vm-101-disk-0.raw,size=4G\n"
+    world.ct(101, "pve02", conf, status="running")
+    stage = failover_stage.FailoverStage(tmp_path, drain_stage.with_storages(world), failover_stage.does)  # type: ignore[arg-type]
+
+    def container_dies_and_the_operator_starts_the_vm(node: str, vmid: int) -> None:
+        del world[node].vms[vmid], world["pve02"].containers[vmid]
+        world[node].containers[vmid] = "stopped"
+        world["pve03"].vms[100] = "running"
+
+    stage.run_guest = container_dies_and_the_operator_starts_the_vm  # type: ignore[method-assign]
+
+    report = run(stage.process("one"), Failover(Wish("pve02"), (("pve02", "its cord is pulled"),)))
+
+    node = stage.places[101]
+    assert failure(stage, report) == f"CT 101 is stopped on {node}, expected running on {node}"
+
+
+@pytest.mark.parametrize("kind", [MigrateGuest, RelocateGuest])
+def test_an_ha_move_that_ends_in_error_quotes_the_failed_start(kind: Any, tmp_path: Path) -> None:
+    stage = managed(tmp_path)
+    service = services(stage)["vm:100"]
+
+    def start_fails() -> None:
+        crash(stage, "pve03", 100)
+        service["state"] = "error"
+        add_task(stage.world["pve03"], "qmstart", 100, "start failed: QEMU exited with code 1", NO_BRIDGE)
+
+    when(stage, lambda: service["node"] == "pve03", start_fails)
+
+    reason = failure(stage, run(stage.process("one"), kind("100", "pve03")))
+
+    assert reason.startswith("VM 100 is stopped on pve03, expected running on pve03 (HA state: error; task qmstart")
+    assert f"{NO_BRIDGE}, start failed: QEMU exited with code 1" in reason
+    assert reason.endswith("fab ha.recover 100")
+
+
+@pytest.mark.parametrize("kind", [MigrateGuest, RelocateGuest])
+def test_an_ha_move_fails_if_a_guest_that_goes_along_ends_in_error(kind: Any, tmp_path: Path) -> None:
+    stage = managed(tmp_path)
+    stage.world.resource_affinity("pair", "positive", "vm:100,vm:101")  # type: ignore[attr-defined]
+    when(
+        stage,
+        lambda: services(stage)["vm:100"]["node"] == "pve03",
+        lambda: services(stage)["vm:101"].update(state="error"),
+    )
+
+    assert failure(stage, run(stage.process("one"), kind("100", "pve03"))).startswith("VM 101 is running on pve02")
+
+
+def test_the_undo_of_an_ha_move_fails_if_the_guest_is_down_afterwards(tmp_path: Path) -> None:
+    stage = managed(tmp_path)
+    service = services(stage)["vm:100"]
+    process = stage.process("one", at_moment=lambda _: process.die() if stage.asked else None)
+    with pytest.raises(Killed):
+        run(process, MigrateGuest("100", "pve03"))
+    stage.pass_time(20.0)
+
+    def start_fails() -> None:
+        crash(stage, "pve02", 100)
+        stage.later(10.0, lambda: service.update(state="error"))
+
+    when(stage, lambda: service["node"] == "pve02", start_fails)
+
+    report = take_up(stage.process("two"), MigrateGuest, runs.undo, sweep="undone")
+
+    assert report is not None
+    assert report.exit_code is ExitCode.NEEDS_HANDS
+    assert report.steps[-1].why.startswith("VM 100 is stopped on pve02, expected running on pve02 (HA state: error)")
+
+
+@pytest.mark.parametrize(("sid", "forced"), [("vm:100", True), ("ct:105", False)])
+def test_the_plan_of_a_relocation_says_that_ha_forces_only_a_vm_off(sid: str, forced: bool, tmp_path: Path) -> None:
+    stage = managed(tmp_path)
+    stage.world.ct(105, "pve02", "memory: 512\nrootfs: nas:105/vm-105-disk-0.raw,size=4G\n", status="running")  # type: ignore[attr-defined]
+    stage.world.add("ct:105", "pve02")  # type: ignore[attr-defined]
+
+    (step,) = plan(stage, RelocateGuest(sid, "pve03")).steps
+
+    assert ("HA forces a VM off after 60 s" in step.title) is forced
+    assert ("is not forced off" in step.title) is not forced
+
+
+@pytest.mark.parametrize("way", ["restart", "stop"])
+def test_the_plan_of_a_recovery_says_that_ha_forces_a_vm_off(way: str, tmp_path: Path) -> None:
+    assert "HA forces a VM off after 60 s" in plan(given_up(tmp_path), RecoverGuest("100", way)).steps[0].title
+
+
+def test_a_recovery_whose_start_fails_again_does_not_block_the_next_recovery(tmp_path: Path) -> None:
+    stage = given_up(tmp_path, status="stopped")
+
+    def start_fails() -> None:
+        crash(stage, "pve02", 100)
+        services(stage)["vm:100"] = {"node": "pve02", "state": "error", "uid": "vm:100"}
+        add_task(stage.world["pve02"], "qmstart", 100, "start failed: QEMU exited with code 1", NO_BRIDGE)
+
+    when(stage, lambda: stage.world["pve02"].vms[100] == "running", start_fails)
+
+    reason = failure(stage, run(stage.process("one"), RecoverGuest("100", "restart")))
+
+    assert NO_BRIDGE in reason
+    assert run(stage.process("two"), RecoverGuest("100", "stop"), f"{RUN}2").state is RunState.DONE
+
+
+@pytest.mark.parametrize("started_by", ["option", "memory", "ha"])
+def test_a_rollback_fails_if_the_guest_does_not_start(started_by: str, tmp_path: Path) -> None:
+    world = with_snapshots(ha=started_by == "ha")
+    if started_by == "memory":
+        conf = world.conf(100)
+        conf.snapshots["three"]["vmstate"] = "local:100/vm-100-state-three.raw"
+        world.write(100, conf)
+    add_task(world["pve01"], "qmstart", 100, "start failed: QEMU exited with code 1", NO_BRIDGE)
+    stage = snapshot_stage.staged(tmp_path, world, cannot_start={100})
+
+    reason = failure(stage, run(stage.process("one"), RollbackGuest("100", "three", int(NOW), started_by == "option")))
+
+    assert reason.startswith("VM 100 is stopped on pve01, expected running")
+    assert NO_BRIDGE in reason
