@@ -296,7 +296,8 @@ class Run:
         """Run a native command and return its exit status, as a shell would tell it."""
         # A guest would get the time zone of our login, by which Windows sets its clock.
         environment = {name: value for name, value in os.environ.items() if name != "TZ"}
-        environment.update(variables, HOME="/root", LC_ALL="C")
+        # Proxmox VE decodes arguments by the locale, and would corrupt a snapshot's description under plain C.
+        environment.update(variables, HOME="/root", LC_ALL="C.UTF-8")
         said = [(os.POSIX_SPAWN_DUP2, log, number) for number in (1, 2)]
         try:
             pid = os.posix_spawnp(

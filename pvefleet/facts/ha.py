@@ -22,6 +22,7 @@ from parsers.ha_resources_cfg import HaResource
 from parsers.ha_rules_cfg import HaRule
 from parsers.lrm_status import LrmStatus
 from parsers.manager_status import ManagerStatus
+from pvefleet.core import perl_text
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
 from pvefleet.facts.sources import Answers, Source
 
@@ -275,7 +276,7 @@ def _unpack(archive: bytes) -> Mapping[str, _Stored]:
                     # A file that shrank while tar read it is filled up with zeros.
                     content = held.read().rstrip(b"\0")
                     digest = hashlib.sha256(content).hexdigest()
-                    text = content.decode("utf-8", "replace")
+                    text = perl_text.decode_file(content)
                     found[member.name.removeprefix("./")] = _Stored(text, digest, int(member.mtime))
     except (tarfile.TarError, EOFError) as error:
         raise ParseError("ha-files", f"the archive is not whole: {error}") from None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pvefleet.core.errors import UsageError
+from pvefleet.core.perl_text import as_read_back
 from pvefleet.ha.guest_steps import DISABLED, IGNORED, STARTED, STOPPED
 from pvefleet.ha.manage_guests import AddGuests, SetGuests
 
@@ -44,4 +45,6 @@ def _options(options: dict[str, str | None]) -> tuple[tuple[str, str], ...]:
             raise UsageError(f"--{name.replace('_', '-')} takes a number from 0 to {_MOST_TRIES}, not {given[name]!r}")
     if not given.get("comment", "").isprintable():
         raise UsageError("--comment takes one line of text")
+    if "comment" in given:
+        given["comment"] = as_read_back(given["comment"].strip())
     return tuple(sorted(given.items()))

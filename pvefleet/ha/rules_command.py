@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 from pvefleet.core.errors import UsageError
+from pvefleet.core.perl_text import as_read_back
 from pvefleet.ha.manage_groups import AddGroup, SetGroup
 from pvefleet.ha.manage_rules import AddRule, SetRule
 from pvefleet.ha.rule_settings import NEGATIVE, POSITIVE
@@ -47,7 +48,7 @@ def wish(
         avoid=_nodes(avoid, ",", "--avoid"),
         affinity=POSITIVE if together else NEGATIVE if apart else "",
         strict=True if strict else False if no_strict else None,
-        comment=None if comment is None else comment.strip(),
+        comment=None if comment is None else as_read_back(comment.strip()),
         off=True if off else False if on else None,
         failback={"yes": True, "no": False}.get(failback),
     )

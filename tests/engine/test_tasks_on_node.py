@@ -140,7 +140,7 @@ def test_it_finds_the_signals_and_the_time_zone_of_a_service_and_no_open_files(m
     machine.start("bash", "-c", f"trap - PIPE; {tell.replace('exit 7', 'exit $((PIPESTATUS[0] - 134))')}")
 
     # ls itself opens the folder that it lists.
-    until(lambda: machine.failures() == ["none C /root 0022 4 (exit 7)"])
+    until(lambda: machine.failures() == ["none C.UTF-8 /root 0022 4 (exit 7)"])
 
 
 def test_a_second_start_is_refused_while_the_first_runs(machine: Machine) -> None:

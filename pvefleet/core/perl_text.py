@@ -1,0 +1,24 @@
+"""Text in the files that Proxmox VE writes without an encoding, such as ha/resources.cfg and ha/groups.cfg.
+
+Perl writes such a file as Latin-1, unless the new value has a character beyond Latin-1. Then it writes the whole file
+as UTF-8, and encodes the bytes of all earlier values once more. One file can therefore mix several encodings.
+"""
+
+from __future__ import annotations
+
+
+def decode_file(content: bytes) -> str:
+    """Return the text of such a file. Each line is decoded by itself."""
+    if content.isascii():
+        return content.decode("ascii")
+    return "\n".join(as_read_back(line) for line in content.decode("latin-1").split("\n"))
+
+
+def as_read_back(text: str) -> str:
+    """Remove every layer of UTF-8 encoding from *text*, in which each character may stand for one byte."""
+    while not text.isascii():
+        try:
+            text = text.encode("latin-1").decode("utf-8")
+        except UnicodeError:
+            break
+    return text
