@@ -27,7 +27,7 @@ _SECONDS = 30.0
 """For each ``ha-manager``: it waits for its lock for 10 s."""
 _WITHIN = 120.0
 _UNTIL_STOPPED = 420.0
-"""Proxmox VE gives a guest 60 s to shut down, and more where its configuration says so."""
+"""Seconds. HA gives each guest 60 s to shut down, and an LRM handles four guests at a time by default."""
 
 # Releases before 5.0.7 know no --purge, and leave the rules alone by themselves.
 _REMOVE = """\

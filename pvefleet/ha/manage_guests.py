@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
 from pvefleet.cluster.ha_view import HaView, ha_view
@@ -17,17 +17,19 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.ha import (
     GUEST_BOUND_TO_ITS_NODE,
-    GUESTS_SHUT_DOWN_BY_HA,
     HA_GUEST_IN_ERROR,
     RULE_LOSES_GUEST,
 )
+from pvefleet.guests import guest_state
 from pvefleet.guests.guest_inventory import Guest
 from pvefleet.guests.guest_list import choose
 from pvefleet.guests.guest_needs import needs
+from pvefleet.guests.guest_state_deviations import GuestPromise
 from pvefleet.guests.selector import parse
 from pvefleet.guests.snapshot_disks import jobs_of, view
 from pvefleet.ha import guest_steps, rule_steps
 from pvefleet.ha.guest_steps import DEFAULTS, DISABLED, IGNORED, STARTED, STOPPED, HaGuest, HaSettings
+from pvefleet.ha.ha_shutdown import shutdown_finding
 from pvefleet.ha.rule_steps import RuleChange
 
 _RUN_STATE = {GuestState.RUNNING: STARTED, GuestState.STOPPED: STOPPED}
@@ -40,6 +42,7 @@ class Premise:
     through: str
     guests: tuple[HaGuest, ...]
     rules: tuple[RuleChange, ...] = ()
+    promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,24 +83,35 @@ class _ManageGuests(Procedure[Premise]):
                 yield HA_GUEST_IN_ERROR.finding(
                     one.sid, f"HA has given up {one.shown}, and takes no order for it", guest=one.sid[3:]
                 )
-        running = {f"{_kind(guest)}:{guest.vmid}" for guest in self._chosen(facts) if guest.state is GuestState.RUNNING}
-        stops = [one for one in changes if one.sid in running and one.after and one.after.state in (STOPPED, DISABLED)]
-        if stops:
-            names = ", ".join(one.shown for one in stops)
-            numbers = ",".join(one.sid.partition(":")[2] for one in stops)
-            yield GUESTS_SHUT_DOWN_BY_HA.finding(facts.cluster or "cluster", f"HA shuts down {names}", guests=numbers)
+        stopping = {change.sid for change in changes if change.after and change.after.state in (STOPPED, DISABLED)}
+        running = [guest for guest in self._chosen(facts) if guest.state is GuestState.RUNNING]
+        if shut_down := [guest for guest in running if f"{_kind(guest)}:{guest.vmid}" in stopping]:
+            yield shutdown_finding(facts.cluster or "cluster", shut_down)
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return the guests that are not yet as wanted."""
         ha, changes = self._changes(facts)
-        return Premise(guest_steps.writer(facts, ha), changes)
+        return Premise(guest_steps.writer(facts, ha), changes, promises=tuple(self._promises(facts, changes)))
+
+    def _promises(self, facts: ClusterFacts, changes: Sequence[HaGuest]) -> Iterator[GuestPromise]:
+        """Yield the final state of each guest that stays an HA resource.
+
+        A guest whose state is unknown, such as one on a dead node, is verified only if HA is to start it.
+        """
+        states = {change.sid: change.after.state for change in changes if change.after}
+        for guest in self._chosen(facts):
+            state = states.get(f"{_kind(guest)}:{guest.vmid}")
+            if state == IGNORED:
+                yield from guest_state.unchanged([guest])
+            elif state == STARTED or (state and guest.state in _RUN_STATE):
+                yield GuestPromise(guest.vmid, guest.type, running=state == STARTED)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the one step; none where all is so already."""
+        """Yield the change and its verification, or nothing if all guests have the wanted settings."""
         if premise.guests:
             names = ", ".join(one.shown for one in premise.guests)
             step = guest_steps.change(premise.guests, through=premise.through, id=self.name, title=self.title(names))
-            yield Lane((replace(step, atomic=True),))
+            yield Lane((replace(step, atomic=True), *guest_state.verification_step(premise.promises)))
 
     def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
         """Name the command that clears the HA state ``error``, in which a failed start or shutdown ends."""

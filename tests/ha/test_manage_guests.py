@@ -90,7 +90,7 @@ def test_ignored_it_keeps_what_is_set_and_comes_back_as_it_runs(tmp_path: Path) 
 def test_what_shuts_a_guest_down_says_so(tmp_path: Path) -> None:
     plan = planned(staged(tmp_path).process("one"), SetGuests("102", state="stopped")).report
 
-    assert [one.message for one in plan.findings] == ["HA shuts down vm:102 web"]
+    assert [one.message for one in plan.findings] == ["HA shuts down vm:102 web; HA stops a VM by force after 60 s"]
 
 
 def test_an_option_that_is_as_usual_again_is_taken_away(tmp_path: Path) -> None:

@@ -1,0 +1,67 @@
+"""A change of HA settings announces a forced stop, and ends by verifying the state of its guests."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pvefleet.core.errors import ExitCode
+from pvefleet.ha.manage_guests import AddGuests, DisableGuests, SetGuests
+from tests.ha.test_manage_guests import CONF, planned, run, staged
+from tests.support.ha_stage import HaCluster
+
+
+@pytest.mark.parametrize(
+    "procedure",
+    [SetGuests("102", state="stopped"), SetGuests("102", state="disabled"), AddGuests("100", state="stopped")],
+    ids=str,
+)
+def test_plan_announces_that_ha_forces_a_vm_off(tmp_path: Path, procedure: Any) -> None:
+    finding = planned(staged(tmp_path).process("one"), procedure).report.findings[0]
+
+    assert "HA stops a VM by force after 60 s" in finding.message
+    assert "qm shutdown" in finding.fix
+
+
+def test_plan_does_not_announce_force_for_a_container(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    assert isinstance(stage.world, HaCluster)
+    stage.world.ct(110, "pve01", "hostname: dns\n", status="running")
+    stage.world.add("ct:110", "pve01")
+
+    (finding,) = planned(stage.process("one"), SetGuests("110", state="stopped")).report.findings
+
+    assert "force" not in finding.message
+    assert "after 60 s keeps running" in finding.message
+
+
+def test_plan_names_a_longer_shutdown_timeout_that_ha_ignores(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    assert isinstance(stage.world, HaCluster)
+    stage.world.vm(110, "pve01", f"{CONF}startup: down=600\n", status="running")
+    stage.world.add("vm:110", "pve01")
+
+    (finding,) = planned(stage.process("one"), SetGuests("110", state="stopped")).report.findings
+
+    assert "HA ignores down=600 of vm:110" in finding.message
+
+
+@pytest.mark.parametrize(
+    ("procedure", "status"), [(DisableGuests("102"), "stopped"), (SetGuests("102", state="stopped"), "running")]
+)
+def test_run_fails_when_the_guest_is_not_in_the_planned_state(tmp_path: Path, procedure: Any, status: str) -> None:
+    stage = staged(tmp_path)
+    usual_effects = stage.effects
+
+    def leave_guest_in_wrong_state(*arguments: Any) -> None:
+        usual_effects(*arguments)
+        stage.later(15.0, lambda: stage.world["pve03"].vms.update({102: status}))
+
+    stage.effects = leave_guest_in_wrong_state
+
+    report = run(stage, procedure)
+
+    assert report.exit_code is ExitCode.NEEDS_HANDS
+    assert "VM 102" in report.steps[-1].why
