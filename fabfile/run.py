@@ -58,6 +58,8 @@ def resume(c, run="", yes=False, confirm=""):
     A step that was under way is waited for first. An older process of the run can
     do nothing from then on. Where the run rests on your word that a node is off,
     and the node is silent still, you have to give it again.
+    With the ID of a run that closed itself after a failure, the same change is
+    planned again and needs its confirmation again.
     Exit codes: 0 done, 3 refused, 20 stopped again, 21 needs hands, 22 unknown.
 
       fab run.resume 20261125-021304-7f3a
@@ -73,7 +75,8 @@ def undo(c, run="", yes=False):
     """Take back what a run has done.
 
     The last step first, each through its own gates. Without a name: the newest
-    run that is open; which one that is, you are asked.
+    run that is open; which one that is, you are asked. A run that closed itself
+    after a failure can be undone by its ID until another run changes the cluster.
     Exit codes: as run.resume.
 
       fab run.undo 20261125-021304-7f3a

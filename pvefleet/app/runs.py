@@ -11,6 +11,7 @@ from pvefleet.app.change import ChangeOptions, site_of
 from pvefleet.app.consent import ask_now, consent, typed_text
 from pvefleet.app.own_commands import OwnCommands
 from pvefleet.app.registry import of_runbooks, procedure_class
+from pvefleet.app.retry import retry_run
 from pvefleet.cluster.run import PASSED, RunListReport, RunNoteReport, RunReport, RunRow, RunState, ShownRun
 from pvefleet.core.errors import NotUnderstood, Refused, UsageError
 from pvefleet.core.fingerprint import Whose
@@ -185,7 +186,14 @@ def _take_up(
         if isinstance(found, str):
             return _nothing(fleet, known, found)
         run = found.header.id
-        if found.closed:
+        failed = state(found.entries) is RunState.PARTLY
+        if failed and go is runs.resume:
+            return retry_run(fleet, found, _procedure(found), options)
+        if failed and go is runs.clean:
+            return replace(_nothing(fleet, known, "the run is already closed and holds no lease"), run=run)
+        if failed:
+            _require_latest_change(found, known)
+        elif found.closed:
             raise _over(found)
         if found.of_runbook:
             return _take_up_runbook(fleet, known, found, options, go, commands)
@@ -227,6 +235,17 @@ def _take_up_runbook(
     else:
         report = of_runbooks("resume")(fleet, known, found, options, commands)
     return report
+
+
+def _require_latest_change(failed: KnownRun, known: Known) -> None:
+    """Refuse to undo a closed run if a later run has acted, because the undo could overwrite that change."""
+    for later in known.runs:
+        is_later = (later.header.started, later.header.id) > (failed.header.started, failed.header.id)
+        if is_later and not later.of_runbook and history(later.entries).acted:
+            raise Refused(
+                f"cannot undo run {failed.header.id}: run {later.header.id} has changed the cluster since",
+                hint=f"fab run.show {failed.header.id}",
+            )
 
 
 def _over(run: KnownRun) -> Refused:

@@ -32,7 +32,7 @@ def leaves_nothing(entries: Sequence[Entry], lanes: Sequence[Lane]) -> bool:
     if left_behind(entries, lanes):
         return False
     past = history(entries)
-    if _all_commands_succeeded(past, lanes):
+    if all_commands_succeeded(past, lanes):
         return True
     failed = {name for name, entry in _last_words(entries).items() if entry.phase in (Phase.STUCK, Phase.REFUSED)}
     for lane in lanes:
@@ -47,7 +47,7 @@ def leaves_nothing(entries: Sequence[Entry], lanes: Sequence[Lane]) -> bool:
     return True
 
 
-def _all_commands_succeeded(past: History, lanes: Sequence[Lane]) -> bool:
+def all_commands_succeeded(past: History, lanes: Sequence[Lane]) -> bool:
     """Check that the whole change was made, so that only steps without commands can have failed."""
     # A cleanup step that had nothing to do leaves no journal entry.
     needed = (step for lane in lanes for step in lane.steps if step.act and (step.id in past.acted or not step.mends))
@@ -91,7 +91,7 @@ def report_of(
     elif now is RunState.CLEANED:
         ways, next_command = recovery_notes, recovery_command
     elif now is RunState.PARTLY:
-        follow_up = procedure.told(premise) if past.acted and _all_commands_succeeded(past, lanes) else ()
+        follow_up = procedure.told(premise) if past.acted and all_commands_succeeded(past, lanes) else ()
         ways, next_command = (*follow_up, *recovery_notes, *instead), recovery_command or next_command
     elif now not in CLOSED:
         ways = (*recovery_notes, *instead, *_ways(header.id, left=bool(left)))

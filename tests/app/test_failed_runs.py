@@ -1,0 +1,128 @@
+"""run.resume, run.undo and run.clean with the ID of a run that closed itself after a failure."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pvefleet.app.change import ChangeOptions, change
+from pvefleet.app.runs import clean_run, resume_run, undo_run
+from pvefleet.cluster.run import RunNoteReport, RunReport, RunState
+from pvefleet.core.errors import ExitCode, Refused
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.ha.manage_guests import SetGuests
+from tests.ha.test_failed_ha_change import guest_fails_to_start
+from tests.ha.test_manage_guests import staged
+from tests.released.changes import CHANGES
+from tests.support.ha_stage import HaCluster, asked
+from tests.support.stage import Stage
+from tests.support.staged_fleet import fleet_on
+
+YES = ChangeOptions(yes=True)
+SET_RESTARTS = SetGuests("102", options=(("max_restart", "3"),))
+
+
+def fail(stage: Stage, procedure: Any, options: ChangeOptions = YES) -> tuple[Fleet, str]:
+    """Run a procedure while native commands have no effect, and return the fleet and the ID of the closed run."""
+    fleet = fleet_on(stage, stage.root / "state")
+    effects, stage.effects = stage.effects, lambda *_: None
+    report = change(fleet, procedure, options)
+    stage.effects = effects
+    stage.asked.clear()
+    assert isinstance(report, RunReport)
+    assert report.state is RunState.PARTLY, report.steps
+    return fleet, report.id
+
+
+def test_resume_with_the_id_plans_the_change_again_and_carries_it_out(tmp_path: Path) -> None:
+    creation = CHANGES["replication.create"]
+    stage = creation.stage(tmp_path)
+    fleet, failed = fail(stage, creation.procedure)
+
+    report = resume_run(fleet, failed, YES)
+
+    assert isinstance(report, RunReport)
+    assert (report.state, report.procedure, report.id != failed) == (RunState.DONE, "replication.create", True)
+    assert any(line.startswith("pvesr create-local-job") for _, line in stage.asked)
+
+
+def test_resume_without_an_id_does_not_repeat_a_closed_run(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    fleet, _ = fail(stage, SET_RESTARTS)
+
+    report = resume_run(fleet, "", YES)
+
+    assert isinstance(report, RunNoteReport)
+    assert (report.what, asked(stage)) == ("no run is open", [])
+
+
+def test_repeated_change_asks_for_its_typed_confirmation_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(SetGuests, "confirmation", "vm:102")
+    stage = staged(tmp_path)
+    fleet, failed = fail(stage, SET_RESTARTS, ChangeOptions(confirm="vm:102"))
+
+    with pytest.raises(Refused, match="the plan asks for a text"):
+        resume_run(fleet, failed, YES)
+    assert asked(stage) == []
+
+    assert resume_run(fleet, failed, ChangeOptions(confirm="vm:102")).exit_code is ExitCode.OK
+    assert asked(stage) == ["ha-manager set vm:102 --state started --max_restart=3"]
+
+
+def test_resume_does_not_report_success_while_the_failed_step_still_fails(tmp_path: Path) -> None:
+    stage = guest_fails_to_start(tmp_path)
+    assert isinstance(stage.world, HaCluster)
+    fleet = fleet_on(stage, stage.root / "state")
+    failed = change(fleet, SetGuests("100", options=(("max_restart", "3"),)), YES)
+    assert isinstance(failed, RunReport)
+
+    with pytest.raises(Refused, match=r"still fails: .*its state is error"):
+        resume_run(fleet, failed.id, YES)
+
+
+def test_resume_repeats_only_the_check_when_all_commands_had_succeeded(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    fleet = fleet_on(stage, stage.root / "state")
+    guests = stage.world["pve03"].vms
+    stage.later(10.0, lambda: guests.update({102: "stopped"}))
+    failed = change(fleet, SetGuests("102", state="ignored"), YES)
+    assert isinstance(failed, RunReport)
+    assert [step.phase for step in failed.steps] == ["done", "stuck"]
+    stage.asked.clear()
+
+    with pytest.raises(Refused, match="still fails"):
+        resume_run(fleet, failed.id, YES)
+    guests[102] = "running"
+
+    assert (resume_run(fleet, failed.id, YES).exit_code, asked(stage)) == (ExitCode.OK, [])
+
+
+def test_undo_reverts_the_latest_failed_run(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    assert isinstance(stage.world, HaCluster)
+    fleet, failed = fail(stage, SET_RESTARTS)
+    stage.world.ha_manager("set", "vm:102", "--max_restart=3")
+
+    report = undo_run(fleet, failed, YES)
+
+    assert isinstance(report, RunReport)
+    assert report.state is RunState.UNDONE, report.steps
+    assert "max_restart" not in stage.world.ha.resources
+
+
+def test_undo_refuses_a_failed_run_after_a_later_change(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    fleet, failed = fail(stage, SET_RESTARTS)
+    later = change(fleet, SetGuests("102", options=(("max_restart", "5"),)), YES)
+    assert isinstance(later, RunReport)
+
+    with pytest.raises(Refused, match=f"run {later.id} has changed the cluster since"):
+        undo_run(fleet, failed, YES)
+
+
+def test_clean_of_a_failed_run_that_closed_itself_succeeds(tmp_path: Path) -> None:
+    fleet, failed = fail(staged(tmp_path), SET_RESTARTS)
+
+    assert clean_run(fleet, failed, YES).exit_code is ExitCode.OK
