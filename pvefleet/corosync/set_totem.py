@@ -23,11 +23,10 @@ from pvefleet.corosync import write_corosync_conf as writing
 from pvefleet.corosync.corosync_edit import next_version
 from pvefleet.corosync.totem import TotemPlan, links_follow_late, plan_totem
 from pvefleet.corosync.totem_keys import lookup, parse_settings
-from pvefleet.engine.procedure import Command, Lane, NothingToDo, Procedure, Step
+from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Remedy, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 
-_RELOAD_SECONDS = 20.0
 _TOKEN = frozenset({"token", "token_coefficient"})
 """What link timers are worked out from where they are not written."""
 
@@ -119,19 +118,22 @@ class SetTotem(Procedure[writing.Premise]):
 def _reload(premise: writing.Premise, version: int) -> Step:
     """Return the reload that changes nothing but the link timers: every member takes part, whoever asks for it."""
     timers = premise.timers
+    gate = (
+        cluster_health.members_whole,
+        cluster_health.links_whole,
+        cluster_health.one_config,
+        corosync_change.everyone_writes,
+        cluster_health.ha_settled,
+    )
+    reload = (writing.reload_command(premise.editor),)
     return Step(
         id=f"reload/{version}",
         title="reload corosync once more, so that link timers follow the new token",
         reads=frozenset({Section.COROSYNC, Section.SETTINGS, Section.HA}),
-        gate=(
-            cluster_health.members_whole,
-            cluster_health.links_whole,
-            cluster_health.one_config,
-            corosync_change.everyone_writes,
-            cluster_health.ha_settled,
-        ),
+        gate=gate,
         patience=timers.link_return,
-        act=(Command(premise.editor, ("corosync-cfgtool", "-R"), _RELOAD_SECONDS),),
+        act=reload,
+        remedy=Remedy("reload corosync again, because a node still has the old link timers", gate, reload),
         done=(links_follow,),
         settled=(
             cluster_health.links_whole,

@@ -18,12 +18,13 @@ from pvefleet.cluster import cluster_health, votes
 from pvefleet.cluster.membership import conf_of_record, membership
 from pvefleet.cluster.timers import cluster_timers, configured, outlasting, timers
 from pvefleet.cluster.totem import ConfEdit, Timers
-from pvefleet.cluster.verdict import Check, Verdict
+from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.corosync import corosync_change, fallback
 from pvefleet.corosync.corosync_edit import with_version
 from pvefleet.corosync.link_edit import link_numbers
-from pvefleet.engine.procedure import REFUSED, Command, Step
+from pvefleet.engine.cfs_locks import COROSYNC_CONF
+from pvefleet.engine.procedure import REFUSED, Command, Remedy, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.fallback import FOLDER, UNIT
 from pvefleet.facts.section import Section
@@ -42,6 +43,7 @@ _NODE = 1.5
 """Seconds to arm, or to cancel on, one node over a slow connection."""
 _SLACK = 12.0
 _LOCK_TRIES = 15
+_RELOAD_TIMEOUT = 20.0
 
 _WRITE = f"""\
 set -u
@@ -197,6 +199,8 @@ class _Edit:
             gate=(cluster_health.everyone_read, corosync_change.idle, corosync_change.everyone_has_room, *calm),
             # Before the first edit nothing is lost by a refusal; between two the cluster is half-way.
             patience=0.0 if self.base == self.premise.base else patience,
+            # A stale lock is waited for here, because the fallback would fire during a wait before the write.
+            cfs_locks=(COROSYNC_CONF,),
             apart=True,
             act=tuple(fallback.stage(name, self.edit, self.premise.ids, connections) for name in nodes),
             done=(partial(corosync_change.staged_or_written, later=self.later),),
@@ -239,6 +243,10 @@ class _Edit:
             within=self.proving,
             hold=seconds.cut_shows,
             undo=self._unwrite(),
+            # The fallback is postponed only while it is not due and the edit has cut no node off.
+            remedy=self._reload_again(
+                version, digest(self.edit.text), arm, partial(corosync_change.armed, version=version, seconds=again)
+            ),
         )
         yield self._step(
             "cancel",
@@ -275,6 +283,21 @@ class _Edit:
             steady=cluster_health.ring_ids,
             within=self.proving,
             hold=self.premise.timers.cut_shows,
+            remedy=self._reload_again(version, digest(text), ()),
+        )
+
+    def _reload_again(self, version: int, content: str, first: tuple[Command, ...], *gate: Check) -> Remedy:
+        """Return the remedy for a node that has missed the reload of *version*, whose SHA-256 is *content*."""
+        return Remedy(
+            f"reload corosync again, because a node does not run version {version}",
+            gate=(
+                partial(corosync_change.written, digests=(content,)),
+                partial(_reload_was_missed, version=version),
+                cluster_health.members_whole,
+                corosync_change.everyone_writes,
+                *gate,
+            ),
+            act=(*first, reload_command(self.premise.editor)),
         )
 
     def _step(self, kind: str, **fields: object) -> Step:
@@ -302,6 +325,18 @@ class _Edit:
             return checks
         code = LINK_CHANGE_UNDER_WATCHDOG
         return (*checks, partial(corosync_change.watchdogs_let, code=code, accepted=self.accepted))
+
+
+def reload_command(node: str) -> Command:
+    """Return the command that makes every member reload its corosync.conf."""
+    return Command(node, ("corosync-cfgtool", "-R"), _RELOAD_TIMEOUT)
+
+
+def _reload_was_missed(facts: ClusterFacts, *, version: int) -> Verdict:
+    """Check that a node is seen to run a configuration older than *version*."""
+    running = (node.cmap.value.int("totem.config_version") for node in facts.seen if node.cmap.value)
+    missed = any(found is not None and found < version for found in running)
+    return MET if missed else unmet(f"no node is seen to run a version before {version}")
 
 
 def _links_of_record(facts: ClusterFacts) -> Verdict:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from pvefleet.core.errors import ExitCode, NodeError, OutcomeUnknown, Superseded, TimedOut
@@ -63,11 +63,19 @@ def legs(step: Step) -> list[Leg]:
     return groups
 
 
-def run(deeds: Sequence[StepExecution], site: Site, lease: Lease, *, before: Sequence[str] = ()) -> set[str]:
+def run(
+    deeds: Sequence[StepExecution],
+    site: Site,
+    lease: Lease,
+    *,
+    before: Sequence[str] = (),
+    without_lease: Mapping[str, str] | None = None,
+) -> set[str]:
     """Run the commands of all *deeds*; each has its answer afterwards.
 
     The nodes that act first also write *before*, lines that their journals still lack. Returned are those of them that
     may have missed these. Raises Superseded where another process has taken the run over.
+    Nothing is run on the nodes in *without_lease*, which gives the reason for each.
     """
     missed: set[str] = set()
     while open_ones := [deed for deed in deeds if deed.left]:
@@ -82,6 +90,8 @@ def run(deeds: Sequence[StepExecution], site: Site, lease: Lease, *, before: Seq
         limits = {name: guard.seconds(some) + WAIT for name, some in commands.items()}
 
         def work(node: Node, texts: dict[str, str] = texts, limits: dict[str, float] = limits) -> _Said:
+            if without_lease and node.name in without_lease:
+                return NodeError(node.name, without_lease[node.name])
             try:
                 return script(node, texts[node.name], *lease.arguments(), timeout=limits[node.name])
             except NodeError as error:
@@ -135,5 +145,5 @@ def superseded(node: str, said: str) -> Superseded:
     """Return the error of a process whose run another one has taken over, as a node told it."""
     return Superseded(
         f"this process may do nothing any more: on {node} {said.strip()}",
-        hint="somebody has resumed, undone or cleaned the run: look at it with fab run.list",
+        hint="either another process has taken the run over, or the node has lost the lease; check with fab run.list",
     )

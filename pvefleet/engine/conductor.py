@@ -14,13 +14,16 @@ from typing import Any
 
 from pvefleet.cluster.run import RunEvent
 from pvefleet.cluster.verdict import Verdict
+from pvefleet.core.errors import Refused
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.remote_files import script
-from pvefleet.engine import acting, copies, guard, lease, tasks
+from pvefleet.engine import acting, copies, guard, late_nodes, lease, tasks
 from pvefleet.engine.acting import StepExecution
+from pvefleet.engine.cfs_locks import LockWaiter
 from pvefleet.engine.drive import (
     Act,
     Await,
+    Delayed,
     Effect,
     History,
     Observe,
@@ -32,7 +35,7 @@ from pvefleet.engine.drive import (
     drive,
 )
 from pvefleet.engine.guard import Guard
-from pvefleet.engine.journal import Entry
+from pvefleet.engine.journal import Entry, Header
 from pvefleet.engine.lease import Lease
 from pvefleet.engine.observations import Looks
 from pvefleet.engine.pace import MANY, Pace
@@ -85,12 +88,17 @@ class _Player:
 
 @dataclass
 class Conductor:
-    """One process's attempt at a run. Its holders have the lease and the journal; who is silent missed an entry."""
+    """One process's attempt at a run. Its holders have the lease and the journal; who is silent missed an entry.
+
+    *past* holds the journal entries of earlier attempts.
+    """
 
     site: Site
     lease: Lease
     holders: tuple[Node, ...]
     looks: Looks
+    header: Header
+    past: tuple[Entry, ...] = ()
     count: int = 0
     entries: list[Entry] = field(default_factory=list)
     silent: set[str] = field(default_factory=set)
@@ -98,6 +106,10 @@ class Conductor:
     _unwritten: list[Entry] = field(default_factory=list)
     _stopping: bool = False
     _pace: Pace = field(default_factory=Pace)
+    _locks: LockWaiter = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._locks = LockWaiter(self.site)
 
     def play(self, lanes: Sequence[Lane], history: History, *, stops_all: bool) -> tuple[Stopped, ...]:
         """Play all lanes, side by side as far as what they use allows, and return where some stopped."""
@@ -174,8 +186,13 @@ class Conductor:
             for player in players:
                 player.answer(Pausing("another part of the run has stopped"))
             return
-        before = [entry.line for entry in self._unwritten]
         steps = [one.effect.step for one in players if isinstance(one.effect, Act)]
+        if self._locks.wait(steps, lambda step, why, left: self._tell("waiting", step, why=why, left=left)):
+            for player in players:
+                player.answer(Delayed())
+            return
+        without_lease = self._add_late_nodes(steps)
+        before = [entry.line for entry in self._unwritten]
         for step in steps:
             self._tell("step", step, phase=Phase.INTENT)
         deeds = [StepExecution(step, self.entry(step.id, Phase.INTENT), acting.legs(step)) for step in steps]
@@ -185,11 +202,29 @@ class Conductor:
         self._keep([deed.intent for deed in deeds])
         self.looks.outdate()
         self._pace.acted(self.site.time.monotonic(), at_work=tasks.at_once(steps))
-        missed = acting.run(deeds, self.site, self.lease, before=before)
+        missed = acting.run(deeds, self.site, self.lease, before=before, without_lease=without_lease)
         if before:
             self.silent = (self.silent - active) | missed
         for player, deed in zip(players, deeds, strict=True):
             player.answer(deed.answer)
+
+    def _add_late_nodes(self, steps: Sequence[Step]) -> dict[str, str]:
+        """Take the lease on the nodes of *steps* that lack it. Return the reason for each node where that failed."""
+        late = {command.node for step in steps for command in step.act} - {node.name for node in self.holders}
+        if not late:
+            return {}
+        facts, failures = self.looks.new(Reads()), {}
+        for name in sorted(late):
+            try:
+                late_nodes.take_lease(name, self.lease, facts, self.site)
+            except Refused as refused:
+                failures[name] = refused.message
+                continue
+            holders = [node.name for node in self.holders]
+            self.holders = (*self.holders, self.site.nodes[name])
+            entries = (*self.past, *self.entries)
+            self.header = late_nodes.add_to_journal(name, self.header, entries, self.lease, self.site, holders)
+        return failures
 
     def _wait(self, players: Sequence[_Player], *, last: bool) -> None:
         """Look once for all who need it; where nobody gets further by that, let some time go by."""

@@ -94,6 +94,7 @@ def look(site: Site, run: str = "") -> Known:
         return result.text
 
     headers: dict[str, Header] = {}
+    holders: dict[str, dict[str, None]] = {}
     copies: dict[str, list[tuple[Entry, ...]]] = {}
     leases: list[HeldLease] = []
     clusters: dict[str, ClusterFingerprint] = {}
@@ -124,6 +125,7 @@ def look(site: Site, run: str = "") -> Known:
                 # A copy that was away when somebody said which cluster the run is of does not know it.
                 if name not in headers or not headers[name].fingerprint.known:
                     headers[name] = header
+                holders.setdefault(name, {}).update(dict.fromkeys(header.nodes))
             else:
                 copies.setdefault(name, []).append(read_entries(said))
         except BadJournal as error:
@@ -134,7 +136,12 @@ def look(site: Site, run: str = "") -> Known:
     known = []
     for name, header in sorted(headers.items(), reverse=True):
         there = KnownRun(header, merge(copies.get(name, ())))
-        known.append(replace(there, judgement=_judge(there, site, clusters, traces[name])))
+        judgement = _judge(there, site, clusters, traces[name])
+        if judgement.whose is Whose.OURS:
+            # A node that got the lease after the run had begun may be missing from some copies of the header, or all.
+            late = [held.node for held in leases if held.run == name and not _is_brought(held, clusters, ())]
+            there = replace(there, header=replace(header, nodes=tuple(holders[name] | dict.fromkeys(late))))
+        known.append(replace(there, judgement=judgement))
     ours = tuple(one for one in known if one.judgement.whose is not Whose.ANOTHER)
     strangers = tuple(one for one in known if one.judgement.whose is Whose.ANOTHER)
     others = {one.header.id for one in strangers}

@@ -7,7 +7,7 @@ another driver goes on from the journal.
 from __future__ import annotations
 
 from collections.abc import Generator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Any
 
@@ -124,6 +124,10 @@ class Declined(NotRun):
     """A command has looked and not acted, and says why: so has the step, whatever was prepared for it."""
 
 
+class Delayed(NotRun):
+    """Nothing was run yet: the engine has waited for a lock, and the gate must be checked again."""
+
+
 class Failed(str):
     """A command failed, with these words: the answer to :class:`Act` in place of None."""
 
@@ -159,7 +163,7 @@ def drive(lane: Lane, history: History) -> Generator[Effect, Any, Stopped | None
 def _one(step: Step, ahead: Reads, *, begun: bool) -> Generator[Effect, Any, Stopped | None]:
     settle = Settle(step, step.done + step.settled, ahead)
     if begun:
-        verdict: Verdict = yield settle
+        verdict = yield from _settle(settle)
         if verdict.met:
             yield Record(step, Phase.DONE)
             return None
@@ -184,9 +188,20 @@ def _one(step: Step, ahead: Reads, *, begun: bool) -> Generator[Effect, Any, Sto
         if not gate.met:
             return (yield from _stop(step, fails, gate.why))
         acted: NotRun | Failed | None = yield Act(step)
+        while isinstance(acted, Delayed):
+            facts = yield Observe(step, reads)
+            if first_unmet(step.done, facts).met:
+                yield Record(step, Phase.ALREADY)
+                return None
+            gate = first_unmet(step.gate, facts)
+            if not gate.met and step.patience:
+                gate = yield Await(step, pause)
+            if not gate.met:
+                return (yield from _stop(step, fails, gate.why))
+            acted = yield Act(step)
         if isinstance(acted, NotRun):
             return (yield from _stop(step, Phase.PAUSED if isinstance(acted, Pausing) else Phase.REFUSED, str(acted)))
-        verdict = yield settle
+        verdict = yield from _settle(settle)
         if verdict.met:
             yield Record(step, Phase.DONE, verdict.why)
             return None
@@ -197,6 +212,21 @@ def _one(step: Step, ahead: Reads, *, begun: bool) -> Generator[Effect, Any, Sto
         # What was in its way has to go first, and then a little time.
         gate = Verdict(False, why)
     return (yield from _stop(step, fails, f"{gate.why}, after {len(_PAUSES)} attempts"))
+
+
+def _settle(settle: Settle) -> Generator[Effect, Any, Verdict]:
+    """Wait for a step's checks. If they fail and the gate of its remedy holds, run the remedy and wait once more."""
+    step, remedy = settle.step, settle.step.remedy
+    verdict: Verdict = yield settle
+    if verdict.met or remedy is None:
+        return verdict
+    facts = yield Observe(step, step.reads | step.gate_reads)
+    if first_unmet(remedy.gate, facts).met:
+        # The journal records the remedy as another attempt at the same step.
+        acted = yield Act(replace(step, title=remedy.title, act=remedy.act))
+        if not isinstance(acted, NotRun):
+            verdict = yield settle
+    return verdict
 
 
 def _stop(step: Step, phase: Phase, why: str) -> Generator[Effect, Any, Stopped]:

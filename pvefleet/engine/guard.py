@@ -130,7 +130,8 @@ else
     echo "$run" | timeout 5 tee {CLUSTER_LOCK}/owner >/dev/null || exit 1
   elif [ "$owner" != "$run" ]; then
     # A run that is over has nothing to lock: without quorum it could not give its lock up.
-    if ! grep -qsE {shlex.quote(OVER)} "$base/runs/$owner/journal"; then
+    # Only its last entry counts, because run.undo opens a failed run again.
+    if ! grep -s '"step":""' "$base/runs/$owner/journal" | tail -n 1 | grep -qE {shlex.quote(OVER)}; then
       echo "$owner"
       exit {Guard.HELD}
     fi
@@ -169,7 +170,7 @@ def calm(output: str) -> float:
 
 def begin(header: str, first: str) -> str:
     """Return the script that begins a run's journal and removes old ones. One more argument: a summary for the log."""
-    return head(header) + _note([first]) + 'logger -t pvefleet -- "$4" 2>/dev/null || true\n' + _prune(OVER)
+    return head(header, [first]) + 'logger -t pvefleet -- "$4" 2>/dev/null || true\n' + _prune(OVER)
 
 
 def _prune(closed: str) -> str:
@@ -182,9 +183,9 @@ def _prune(closed: str) -> str:
 """
 
 
-def head(header: str) -> str:
-    """Return the script that puts a run's header in the place of any that it has."""
-    return f'{_MINE}put "$dir/header" {shlex.quote(header)} || unwritable\n'
+def head(header: str, lines: Sequence[str] = ()) -> str:
+    """Return the script that writes or replaces a run's header, and appends *lines* to its journal."""
+    return f'{_MINE}put "$dir/header" {shlex.quote(header)} || unwritable\n' + (_note(lines) if lines else "")
 
 
 def backup(program: str) -> str:

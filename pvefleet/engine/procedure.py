@@ -87,6 +87,15 @@ class Command:
         return self.note or shlex.join(self.argv)
 
 
+@dataclass(frozen=True, slots=True)
+class Remedy:
+    """Commands that may complete a step whose checks have timed out. They run only if the *gate* holds."""
+
+    title: str
+    gate: tuple[Check, ...]
+    act: tuple[Command, ...]
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Step:
     """One change, with what must hold before and what proves it.
@@ -117,6 +126,8 @@ class Step:
             than through such steps is over, and keeps nobody out.
         verifies: the step has no commands and only checks the outcome of the earlier steps of its lane, which are
             complete at this point. If it fails, the run is over and releases its lease, even if more steps follow.
+        cfs_locks: locks in /etc/pve/priv/lock to wait for, besides those that the step's native commands take.
+        remedy: is tried once if the step has acted and its checks do not hold in time.
     """
 
     id: str
@@ -142,6 +153,8 @@ class Step:
     once: bool = False
     atomic: bool = False
     verifies: bool = False
+    cfs_locks: tuple[str, ...] = ()
+    remedy: Remedy | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -64,12 +64,12 @@ def start(planned: Planned, site: Site, run: str, *, confirmed: str = "", looks:
         if procedure.keeps_backup:
             backups.keep(procedure, site, mine, holders)
         header = _header(planned, site, mine, holders, confirmed)
-        conductor = Conductor(site, mine, holders, looks)
-        _begin(header, conductor)
+        conductor = Conductor(site, mine, holders, looks, header)
+        _begin(conductor)
     except BaseException:
         lease.release(mine, holders, site.on_nodes)
         raise
-    return _perform(conductor, header, (), procedure, planned.lanes, RunState.DONE, taken.notes)
+    return _perform(conductor, procedure, planned.lanes, RunState.DONE, taken.notes)
 
 
 def _anew(planned: Planned, looks: Looks) -> Planned:
@@ -130,9 +130,9 @@ def _header(planned: Planned, site: Site, mine: Lease, holders: Sequence[Node], 
     )
 
 
-def _begin(header: Header, conductor: Conductor) -> None:
+def _begin(conductor: Conductor) -> None:
     """Keep the header and the first entry here and on every node, before the first intent."""
-    site, mine, holders = conductor.site, conductor.lease, conductor.holders
+    site, mine, holders, header = conductor.site, conductor.lease, conductor.holders, conductor.header
     first = conductor.entry("", TAKEN, f"{RunState.DONE} by {site.owner}")
     try:
         copies.keep_header(site.folder, header)
@@ -177,8 +177,8 @@ def _take_over(
     notes = lease.take(mine, holders, site.on_nodes, quorate=_quorate(facts)).notes
     if claimed != header:
         _claim(claimed, site, mine, holders)
-    conductor = Conductor(site, mine, tuple(holders), Looks(site))
-    return _perform(conductor, claimed, known.entries, procedure, lanes, goal, notes)
+    conductor = Conductor(site, mine, tuple(holders), Looks(site), claimed, known.entries)
+    return _perform(conductor, procedure, lanes, goal, notes)
 
 
 def _claim(header: Header, site: Site, mine: Lease, holders: Sequence[Node]) -> None:
@@ -191,15 +191,13 @@ def _claim(header: Header, site: Site, mine: Lease, holders: Sequence[Node]) -> 
 
 def _perform(
     conductor: Conductor,
-    header: Header,
-    past: tuple[Entry, ...],
     procedure: Procedure[Any],
     lanes: Sequence[Lane],
     goal: RunState,
     notes: Sequence[str],
 ) -> RunReport:
     """Play the lanes, journal how it ended, give the lease up where nothing is left open, and report."""
-    site, run = conductor.site, conductor.lease.run
+    site, run, header, past = conductor.site, conductor.lease.run, conductor.header, conductor.past
     before = history(past) if goal is RunState.DONE else History()
     steps = [step.id for lane in lanes for step in lane.steps if not step.mends]
     site.tell(

@@ -36,24 +36,6 @@ _MOVE_SECONDS = 5.0
 VIEWS_SECONDS = 15.0
 """Until every node sees what was done in /etc/pve."""
 _ROLLBACK_SECONDS = 60.0
-_LOCK_SECONDS = 135
-"""A lock in /etc/pve that nobody touches is given up after 120."""
-
-# Every node's scheduler takes the lock of replication.cfg once a minute. One that has died then, or lost quorum, has
-# left it behind.
-_SWITCH = f"""\
-verb=$1 end=$(($(date +%s) + {_LOCK_SECONDS}))
-shift
-for job; do
-  until said=$(pvesr "$verb" "$job" 2>&1); do
-    case $said in *"got lock request timeout"*) [ "$(date +%s)" -lt "$end" ] && sleep 1 && continue ;; esac
-    echo "$said" >&2
-    failed=1
-    break
-  done
-done
-exit "${{failed:-0}}"
-"""
 
 # One that HA was to let go, and still has, is started by HA alone. What cannot be read proves nothing.
 _HELD = """\
@@ -131,14 +113,7 @@ def switch_step(
         gate=(partial(cluster_health.pmxcfs_writable, node=through), *gate),
         # A job that does not run overwrites nothing.
         recent=not on,
-        act=(
-            Command(
-                through,
-                ("/bin/sh", "-c", _SWITCH, "pvefleet-jobs", verb, *jobs),
-                _LOCK_SECONDS + COMMAND_SECONDS * len(jobs),
-                note=f"pvesr {verb} {' '.join(jobs)}",
-            ),
-        ),
+        act=tuple(Command(through, ("pvesr", verb, job), COMMAND_SECONDS) for job in jobs),
         done=tuple(partial(check, job=job) for job in jobs),
         within=WITHIN,
         until=until,

@@ -203,11 +203,11 @@ def said(report: RunReport) -> str:
     return "; ".join(step.why for step in report.steps if step.why)
 
 
-@pytest.mark.parametrize(("tries", "state"), [(13, RunState.DONE), (14, RunState.STUCK)])
+@pytest.mark.parametrize(("seconds", "state"), [(120.0, RunState.DONE), (100_000.0, RunState.STUCK)])
 def test_the_lock_of_the_jobs_is_waited_for_as_long_as_a_dead_node_can_have_it(
-    stage: FailoverStage, tries: int, state: RunState
+    stage: FailoverStage, seconds: float, state: RunState
 ) -> None:
-    stage.jobs_locked_for(tries)
+    stage.leave_stale_lock("file-replication_cfg", program="pvesr", expires_after=seconds)
 
     report = start(stage.process("one"))
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 import subprocess
-import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -49,15 +48,6 @@ config) cat "$here"/../../pve/nodes/"$STAGE_NAME"/*/"$2.conf" ;;
 esac
 """
 _LOGS = f'#!/bin/sh\n{_REFUSES}echo "${{0##*/}} $*" >>"$STAGE_ASKED"\n'
-_TRIES = '"$STAGE_NODE/../../tries"'
-_LOCKED = """\
-if [ "$(wc -l <{file})" -lt {tries} ]; then
-  echo >>{file}
-  echo "cfs-lock 'file-replication_cfg' error: got lock request timeout" >&2
-  exit 17
-fi
-"""
-_DATE = '#!/bin/sh\nexec /bin/date -d "@$(({now} + 10 * $(wc -l <{file})))" "$@"\n'
 _MV = f'#!/bin/sh\n{_REFUSES}exec /bin/mv "$@"\n'
 
 
@@ -189,14 +179,6 @@ class FailoverStage(Stage):
         (self.root / "refuses").write_text(f"{pattern}\n")
         (self.root / "shims" / "mv").write_text(_MV)
         (self.root / "shims" / "mv").chmod(0o755)
-
-    def jobs_locked_for(self, tries: int) -> None:
-        """So many ``pvesr`` do not get the lock of replication.cfg, and each takes ten seconds of the node's clock."""
-        (self.root / "tries").touch()
-        locked = _LOGS.replace("\n", "\n" + _LOCKED.format(file=_TRIES, tries=tries), 1)
-        for name, text in {"pvesr": locked, "date": _DATE.format(now=int(time.time()), file=_TRIES)}.items():
-            (self.root / "shims" / name).write_text(text)
-            (self.root / "shims" / name).chmod(0o755)
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
         """Run a script on a node, with the cluster's files; what it has done to them is what all nodes see."""

@@ -118,6 +118,17 @@ class Stage:
         """Let something happen after so many seconds."""
         self._due.append((self.now + seconds, what))
 
+    def leave_stale_lock(self, name: str, *, program: str = "", expires_after: float = 120.0) -> None:
+        """Leave a lock in /etc/pve/priv/lock, as a dead node does. The native *program* fails while it exists."""
+        lock = self.root / "locks" / name
+        lock.mkdir()
+        self.later(expires_after, lock.rmdir)
+        if program:
+            shim = self.root / "shims" / program
+            error = f"cfs-lock '{name}' error: got lock request timeout"
+            refusal = f'[ ! -d {lock} ] || {{ echo "{error}" >&2; exit 17; }}'
+            shim.write_text(shim.read_text().replace("\n", f"\n{refusal}\n", 1))
+
     def pass_time(self, seconds: float) -> None:
         """Let time go by, and what is due happen."""
         end = self.now + seconds

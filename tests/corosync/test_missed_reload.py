@@ -1,0 +1,80 @@
+"""A node that misses the reload of corosync.conf gets a second reload before the run fails."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from parsers.corosync_conf import CorosyncConf
+from pvefleet.cluster.run import RunState
+from pvefleet.corosync.set_totem import SetTotem
+from tests.corosync.test_set_totem import nothing, start, versions
+from tests.support.conf_stage import ConfStage
+from tests.support.world import World
+
+SET_WINDOW = SetTotem(("window_size=60",))
+
+
+@dataclass
+class LossyStage(ConfStage):
+    """pve03 misses the next *missed_reloads* reloads."""
+
+    missed_reloads: int = 0
+
+    def _reloaded(self, version: int, conf: CorosyncConf | None = None) -> None:
+        before = self.world["pve03"].config_version
+        ConfStage._reloaded(self, version, conf)
+        if self.missed_reloads:
+            self.missed_reloads -= 1
+            self.world["pve03"].config_version = before
+            self.mirror(())
+
+
+def count_reloads(stage: ConfStage) -> int:
+    return sum(line == "corosync-cfgtool -R" for _, line in stage.asked)
+
+
+def test_node_that_missed_the_reload_gets_another_one(tmp_path: Path) -> None:
+    stage = LossyStage(tmp_path, World(3), nothing, missed_reloads=1)
+
+    report = start(stage.process("one"), procedure=SET_WINDOW)
+
+    assert report.state is RunState.DONE, report.steps
+    assert (versions(stage), count_reloads(stage), stage.left_behind()) == ({4}, 1, [])
+
+
+def test_run_fails_when_the_second_reload_is_missed_too(tmp_path: Path) -> None:
+    stage = LossyStage(tmp_path, World(3), nothing, missed_reloads=2)
+
+    report = start(stage.process("one"), procedure=SET_WINDOW)
+
+    assert (report.state, count_reloads(stage)) == (RunState.STUCK, 1)
+
+
+def test_edit_that_cuts_a_node_off_is_left_to_the_fallback(tmp_path: Path) -> None:
+    stage = LossyStage(tmp_path, World(3), nothing, missed_reloads=1)
+    original = stage.record.read_text()
+
+    def cut_after_the_write(_moment: int) -> None:
+        if stage.record.read_text() != original:
+            stage.world["pve03"].corosync = "stopped"
+
+    report = start(stage.process("one", at_moment=cut_after_the_write), procedure=SET_WINDOW)
+
+    assert (report.state, count_reloads(stage)) == (RunState.STUCK, 0)
+
+
+def test_reload_for_the_link_timers_is_repeated_when_it_is_lost(tmp_path: Path) -> None:
+    class LosesSecondReload(ConfStage):
+        reloads = 0
+
+        def _reloaded(self, version: int, conf: CorosyncConf | None = None) -> None:
+            self.reloads += 1
+            if self.reloads != 2:
+                ConfStage._reloaded(self, version, conf)
+
+    stage = LosesSecondReload(tmp_path, World(3), nothing)
+
+    report = start(stage.process("one"))
+
+    assert (report.state, count_reloads(stage)) == (RunState.DONE, 2), report.steps

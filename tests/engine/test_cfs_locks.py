@@ -1,0 +1,92 @@
+"""A step waits until a lock that a dead node has left in /etc/pve/priv/lock expires."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.corosync.set_totem import SetTotem
+from pvefleet.engine import planning, runs
+from pvefleet.ha.manage_guests import RemoveGuests, SetGuests
+from tests.corosync import test_set_totem
+from tests.ha.test_manage_guests import staged
+from tests.released.changes import CHANGES
+from tests.support.ha_stage import HaCluster, asked
+from tests.support.stage import Stage
+
+SET_RESTARTS = SetGuests("102", options=(("max_restart", "3"),))
+
+
+def run(stage: Stage, procedure: Any) -> tuple[RunReport, list[str]]:
+    """Run a procedure, and return its report and its messages about locks."""
+    process = stage.process("one")
+    site = process.site()
+    report = runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
+    return report, [event.why for event in process.events if event.event == "waiting" and "priv/lock" in event.why]
+
+
+@pytest.mark.parametrize("procedure", [SET_RESTARTS, RemoveGuests("102")], ids=["direct", "inside a script"])
+def test_ha_manager_runs_after_the_stale_lock_has_expired(tmp_path: Path, procedure: Any) -> None:
+    stage = staged(tmp_path)
+    stage.leave_stale_lock("domain-ha", program="ha-manager")
+
+    report, messages = run(stage, procedure)
+
+    assert report.state is RunState.DONE, report.steps
+    assert "/etc/pve/priv/lock/domain-ha" in messages[0]
+
+
+def test_pvesr_runs_after_the_stale_lock_has_expired(tmp_path: Path) -> None:
+    change = CHANGES["replication.disable"]
+    stage = change.stage(tmp_path)
+    stage.leave_stale_lock("file-replication_cfg", program="pvesr")
+
+    report, messages = run(stage, change.procedure)
+
+    assert report.state is RunState.DONE, report.steps
+    assert "/etc/pve/priv/lock/file-replication_cfg" in messages[0]
+
+
+def test_corosync_conf_is_edited_after_the_stale_lock_has_expired(tmp_path: Path) -> None:
+    stage = test_set_totem.staged(tmp_path)
+    stage.leave_stale_lock("file-corosync_conf")
+
+    report, messages = run(stage, SetTotem(("token=5000",)))
+
+    assert report.state is RunState.DONE, report.steps
+    assert "/etc/pve/priv/lock/file-corosync_conf" in messages[0]
+
+
+def test_lock_of_another_subsystem_delays_nothing(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    stage.leave_stale_lock("file-replication_cfg", program="pvesr")
+
+    report, messages = run(stage, SET_RESTARTS)
+
+    assert (report.state, messages) == (RunState.DONE, [])
+    assert (stage.root / "locks/file-replication_cfg").exists()
+
+
+def test_gate_is_checked_again_after_the_wait(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    assert isinstance(stage.world, HaCluster)
+    manager = stage.world.ha.manager
+    stage.leave_stale_lock("domain-ha", program="ha-manager")
+    stage.later(60.0, lambda: manager.update(disarm={"mode": "freeze", "state": "disarmed"}))
+
+    report, _ = run(stage, SET_RESTARTS)
+
+    assert (report.state, report.steps[0].why, asked(stage)) == (RunState.REFUSED, "HA is disarmed", [])
+
+
+def test_lock_that_never_expires_fails_the_step_with_the_native_error(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    stage.leave_stale_lock("domain-ha", program="ha-manager", expires_after=100_000.0)
+
+    report, _ = run(stage, SET_RESTARTS)
+
+    assert report.state is RunState.PARTLY
+    assert "got lock request timeout" in report.steps[0].why

@@ -1,0 +1,74 @@
+"""A node that was unreachable when the plan was made joins the run before a step acts on it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.core.errors import UnreachableReason
+from pvefleet.engine import copies, runs
+from pvefleet.engine.acting import superseded
+from pvefleet.snapshots.create_snapshots import CreateSnapshots
+from tests.snapshots.test_create_snapshots import RUN, planned, world
+from tests.support.snapshot_stage import staged
+from tests.support.stage import Killed, Process, Stage
+from tests.support.takeover import take_up
+
+
+def run_with_late_node(process: Process) -> RunReport:
+    """Snapshot VM 100 on pve01 and VM 101 on pve02, which answers only after the run has taken its lease."""
+    stage = process.stage
+    stage.world["pve02"].unreachable = UnreachableReason.TIMEOUT
+    plan = planned(process, "100,101")
+    stage.later(0.2, lambda: setattr(stage.world["pve02"], "unreachable", None))
+    return runs.start(plan, process.site(), RUN)
+
+
+def lease_file(stage: Stage) -> Path:
+    return stage.root / "nodes/pve02/pvefleet/lease"
+
+
+def test_late_node_gets_the_lease_and_the_journal(tmp_path: Path) -> None:
+    stage = staged(tmp_path, world(2))
+
+    report = run_with_late_node(stage.process("one"))
+
+    assert report.state is RunState.DONE, report.steps
+    for name in ("pve01", "pve03"):
+        stage.world[name].unreachable = UnreachableReason.TIMEOUT
+    known = copies.look(stage.process("two").site())
+    assert [(run.closed, "pve02" in run.header.nodes) for run in known.runs] == [(True, True)]
+    assert not known.leases
+
+
+def test_run_killed_right_after_the_late_lease_is_resumed_and_releases_it(tmp_path: Path) -> None:
+    stage = staged(tmp_path, world(2))
+    process = stage.process("one")
+    process.at_moment = lambda _moment: process.die() if lease_file(stage).exists() else None
+    with suppress(Killed):
+        run_with_late_node(process)
+    assert lease_file(stage).exists()
+
+    assert "pve02" in copies.look(stage.process("two").site()).runs[0].header.nodes
+    report = take_up(stage.process("three"), CreateSnapshots)
+
+    assert report is not None
+    assert report.state is RunState.DONE, report.steps
+    assert not lease_file(stage).exists()
+
+
+def test_late_node_with_the_lease_of_another_run_is_left_alone(tmp_path: Path) -> None:
+    stage = staged(tmp_path, world(2))
+    lease_file(stage).parent.mkdir(parents=True)
+    lease_file(stage).write_text("20261120-000000-0001\t1\tother@laptop\n")
+
+    report = run_with_late_node(stage.process("one"))
+
+    assert [step.phase for step in report.steps] == ["done", "refused"]
+    assert "another change holds the cluster: run 20261120-000000-0001" in report.steps[1].why
+    assert lease_file(stage).read_text().startswith("20261120-000000-0001")
+
+
+def test_missing_lease_is_not_blamed_on_a_resume() -> None:
+    assert "the node has lost the lease" in superseded("pve02", "nobody holds the lease, attempt 0").hint
