@@ -122,7 +122,7 @@ PROCEDURES = {
     "node.drain": "pvefleet.drain.drain_node:Drain",
     "node.reboot": "pvefleet.drain.reboot_nodes:Reboot",
     "node.shutdown": "pvefleet.drain.shutdown_node:Shutdown",
-    "node.undrain": "pvefleet.drain.drain_node:Undrain",
+    "node.undrain": "pvefleet.drain.undrain_node:Undrain",
     "ha.set-group": "pvefleet.ha.manage_groups:SetGroup",
     "ha.set-rule": "pvefleet.ha.manage_rules:SetRule",
     "replication.apply": "pvefleet.replication.replication_apply:ApplyJobs",

@@ -6,8 +6,9 @@ from parsers.manager_status import ServiceStatus
 from pvefleet.cluster.ha_status import Maintenance
 from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.verdict import MET, Verdict, lost, unmet
+from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, lost, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.failover import takeover
 from pvefleet.failover.destination import MigrationMode, destination
 from pvefleet.guests.guest_inventory import CONSOLES, guest_inventory
 from pvefleet.ha.ha_rows import active_on, node_rows
@@ -96,6 +97,12 @@ def still_fits(facts: ClusterFacts, *, vmid: int, node: str, unverified: bool = 
     if fit.doubts and not (unverified and fit.may_try):
         return unmet(f"it is unknown whether guest {vmid} can go to {node}: {fit.why}")
     return MET
+
+
+def holds_or_left(facts: ClusterFacts, *, checks: tuple[Check, ...], node: str, vmid: int) -> Verdict:
+    """Do the checks hold, or has HA moved the guest away by itself? Then it is left as it is, where it is."""
+    left = takeover.taken(facts, node=node, vmids=(vmid,))
+    return left if left.met else first_unmet(checks, facts)
 
 
 def nothing_runs(facts: ClusterFacts, *, node: str) -> Verdict:

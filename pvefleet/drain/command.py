@@ -8,12 +8,13 @@ from collections.abc import Iterable
 from pvefleet.app.change import site_of
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import UsageError
-from pvefleet.drain.drain_node import Drain, Undrain
+from pvefleet.drain.drain_node import Drain
 from pvefleet.drain.emptying import Emptied
 from pvefleet.drain.guest_verdicts import StoppedGuest
 from pvefleet.drain.reboot_nodes import Premise as RebootPremise
 from pvefleet.drain.reboot_nodes import Reboot, UpdateAndReboot
 from pvefleet.drain.shutdown_node import Shutdown
+from pvefleet.drain.undrain_node import Returned, Undrain
 from pvefleet.engine import copies
 from pvefleet.engine.codec import decode
 from pvefleet.engine.copies import KnownRun
@@ -62,6 +63,7 @@ def undrained(known: Iterable[KnownRun], node: str) -> Undrain:
     """
     away: dict[int, str] = {}
     stopped: dict[int, StoppedGuest] = {}
+    evacuated: set[int] = set()
     for run in known:
         options, whole = json.loads(run.header.options), state(run.entries) is RunState.DONE
         about = node in (options.get("node"), *options.get("nodes", ()))
@@ -72,11 +74,19 @@ def undrained(known: Iterable[KnownRun], node: str) -> Undrain:
         if whole and run.header.procedure == Reboot.name:
             # It has given back what it has moved itself, and nothing of a drain before it.
             continue
+        if run.header.procedure == Undrain.name:
+            # HA does not retry a migration back that has failed.
+            away = dict(decode(Returned, json.loads(run.header.premise)).by_ha) | away
         for premise in _emptied(run):
             if premise.node == node:
                 away = {migration.vmid: migration.target for migration in premise.migrations} | away
-                stopped = {one.vmid: one for one in premise.stops} | stopped
-    return Undrain(node, tuple(sorted(away.items())), tuple(stopped[vmid] for vmid in sorted(stopped)))
+                evacuated.update(premise.by_ha)
+                for guest in premise.stops:
+                    # A later drain takes a resource that an earlier one left ignored for a non-HA guest.
+                    if guest.vmid not in stopped or (guest.ha and not stopped[guest.vmid].ha):
+                        stopped[guest.vmid] = guest
+    starts = tuple(stopped[vmid] for vmid in sorted(stopped))
+    return Undrain(node, tuple(sorted(away.items())), starts, tuple(sorted(evacuated)))
 
 
 def _emptied(run: KnownRun) -> tuple[Emptied, ...]:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
 
 from pvefleet.cluster import ssh_trust
-from pvefleet.cluster.ha_view import ha_view
+from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.words import count
@@ -18,11 +20,16 @@ from pvefleet.failover.destination import Migration
 from pvefleet.failover.takeover import has_quorum
 from pvefleet.findings.drain import GUESTS_CANNOT_LEAVE, HA_TAKES_NO_ORDERS
 from pvefleet.guests import guest_lanes
+from pvefleet.guests.guest_inventory import guest_inventory
+from pvefleet.guests.guest_startup import shutdown_timeout
+from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.ha import guest_steps
 from pvefleet.ha.ha_orders import takes_orders
+from pvefleet.ha.node_choice import bonds
 from pvefleet.replication.replication_steps import COPY_READS
 
 READS = frozenset({Section.GUESTS, Section.HA, Section.HOST_KEY, Section.ROOM, *COPY_READS, *guest_lanes.READS})
+_MAX_NAMED = 5
 _LEAST = 1800.0
 _SLOWEST = 50 * 2**20
 """Bytes of memory that HA moves in a second, at the very least."""
@@ -37,6 +44,11 @@ class Emptied:
         going: the guests that are migrated; *migrations* say how.
         pve_names: what the cluster calls the nodes.
         within: seconds that HA may take to move its own.
+        by_ha: the guests that HA moves.
+        without_failback: the guests of *by_ha* that HA does not bring back.
+        shutdown_timeouts: the seconds that each guest of *stops* gets, by guest ID.
+        promises: the state of the guests once the node is empty. The stop steps verify the HA guests of *stops*,
+            because HA may move those away first.
     """
 
     node: str
@@ -47,6 +59,10 @@ class Emptied:
     migrations: tuple[Migration, ...] = field(compare=False)
     pve_names: Mapping[str, str] = field(compare=False)
     within: float = field(compare=False)
+    by_ha: tuple[int, ...] = field(default=(), compare=False)
+    without_failback: tuple[int, ...] = field(default=(), compare=False)
+    shutdown_timeouts: Mapping[str, int] = field(default_factory=dict)
+    promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
 
 
 def emptied(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Emptied:
@@ -56,6 +72,7 @@ def emptied(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Emptied:
     through = guest_steps.writer(facts, ha_view(facts, membership(facts)))
     if not through:
         raise Refused("/etc/pve takes writes on no node: HA cannot be told anything")
+    stopped = {guest.vmid for guest, _ in verdicts.stops}
     return Emptied(
         node=node,
         through=through,
@@ -65,15 +82,81 @@ def emptied(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Emptied:
         migrations=verdicts.migrations,
         pve_names={one.name: one.pve_name for one in facts.nodes},
         within=_LEAST + verdicts.memory / _SLOWEST,
+        by_ha=tuple(migration.vmid for migration in verdicts.by_ha),
+        without_failback=tuple(_without_failback(facts, verdicts)),
+        shutdown_timeouts={
+            str(guest.vmid): shutdown_timeout(guest.conf)
+            for guest in guest_inventory(facts).guests
+            if guest.vmid in stopped
+        },
+        promises=(
+            *(GuestPromise(move.vmid, move.type, move.running) for move in (*verdicts.migrations, *verdicts.by_ha)),
+            *(GuestPromise(guest.vmid, guest.type, False) for guest, _ in verdicts.stops if guest.ha is None),
+        ),
     )
+
+
+def fails_back(view: HaView) -> frozenset[str]:
+    """Return the HA resources that return to a node after its maintenance. A group overrides the resource's option."""
+    by_group = bonds(view).failback
+    resources = (view.resources or {}).items()
+    return frozenset(sid for sid, resource in resources if by_group.get(sid, resource.failback is not False))
+
+
+def _without_failback(facts: ClusterFacts, verdicts: GuestVerdicts) -> dict[int, str]:
+    """Return the guests that stay where HA moves them, each with that node."""
+    returning = {sid.partition(":")[2] for sid in fails_back(ha_view(facts, membership(facts)))}
+    return {move.vmid: move.target for move in verdicts.by_ha if str(move.vmid) not in returning}
+
+
+def verdicts_in_turn(facts: ClusterFacts, nodes: Iterable[str], wish: Wish) -> Iterator[tuple[str, GuestVerdicts]]:
+    """Judge nodes that are emptied one after another. Guests without failback count where earlier turns leave them."""
+    relocated: dict[int, str] = {}
+    for node in nodes:
+        verdicts = guest_verdicts(facts, node, wish, relocated)
+        yield node, verdicts
+        relocated = relocated | _without_failback(facts, verdicts)
+
+
+def plan_rows(facts: ClusterFacts, nodes: Iterable[str], wish: Wish) -> tuple[GuestMove, ...]:
+    """Return the plan's row for each guest of *nodes*, turn by turn."""
+    rows = []
+    for node, verdicts in verdicts_in_turn(facts, nodes, wish):
+        staying = _without_failback(facts, verdicts)
+        for row in verdicts.rows(node):
+            note = f"it does not return to {node}, because failback is off" if row.guest in staying else ""
+            rows.append(replace(row, why="; ".join(filter(None, (row.why, note)))))
+    return tuple(rows)
+
+
+def can_be_emptied(facts: ClusterFacts, *, planned: Emptied, wish: Wish, accepted: Collection[str]) -> Verdict:
+    """Check again that every running guest can leave the node, except those that the plan shuts down."""
+    node = planned.node
+    try:
+        verdicts = guest_verdicts(facts, node, wish)
+    except Refused as unread:
+        return unmet(unread.message)
+    allowed = {guest.vmid for guest in planned.stops}
+    blocked = [(guest.vmid, guest.why) for guest in verdicts.stuck]
+    blocked += [(guest.vmid, why) for guest, why in verdicts.stops if guest.vmid not in allowed]
+    if blocked:
+        return unmet("; ".join(f"guest {vmid} cannot leave {node}: {why}" for vmid, why in blocked[:_MAX_NAMED]))
+    for finding in verdicts.unknown_findings(node):
+        if f"{finding.code}:{finding.subject}" not in accepted:
+            return unmet(finding.message)
+    return MET
 
 
 def emptying_findings(facts: ClusterFacts, node: str, wish: Wish) -> Iterator[Finding]:
     """Yield what keeps a node from being emptied."""
+    return verdict_findings(facts, node, guest_verdicts(facts, node, wish))
+
+
+def verdict_findings(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Iterator[Finding]:
+    """Yield the findings that follow from the verdicts on the guests of *node*."""
     orders = takes_orders(facts)
     if not orders.met:
         yield HA_TAKES_NO_ORDERS.finding(facts.cluster or "cluster", orders.why)
-    verdicts = guest_verdicts(facts, node, wish)
     yield from verdicts.unknown_findings(node)
     if verdicts.stuck:
         told = ", ".join(map(str, verdicts.by_memory))

@@ -10,7 +10,7 @@ from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.corosync.restart_corosync import two_alone
 from pvefleet.drain import ceph_steps
-from pvefleet.drain.emptying import emptying_findings
+from pvefleet.drain.emptying import verdict_findings, verdicts_in_turn
 from pvefleet.drain.guest_verdicts import Wish
 from pvefleet.engine.guard import BASE
 from pvefleet.engine.procedure import Command
@@ -24,8 +24,8 @@ _SECONDS = 15.0
 
 def findings(facts: ClusterFacts, nodes: Sequence[str], wish: Wish, *, here: str) -> Iterator[Finding]:
     """Yield what speaks against *nodes* going down, one after another; *here* is the machine that this runs on."""
-    told = dict.fromkeys(finding for node in nodes for finding in emptying_findings(facts, node, wish))
-    yield from told
+    turns = verdicts_in_turn(facts, nodes, wish)
+    yield from dict.fromkeys(finding for node, verdicts in turns for finding in verdict_findings(facts, node, verdicts))
     if two_alone(facts):
         subject = facts.cluster or "cluster"
         yield REBOOT_COSTS_QUORUM.finding(subject, "while one of the two nodes is down, the other has no quorum")

@@ -7,22 +7,20 @@ from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
 from pvefleet.drain import checks
 from pvefleet.drain.emptying import Emptied
-from pvefleet.drain.guest_verdicts import Medium, StoppedGuest
-from pvefleet.engine.procedure import Command, Lane, Step
+from pvefleet.drain.guest_verdicts import Medium
+from pvefleet.drain.stop_steps import stop_steps
+from pvefleet.engine.procedure import Command, Lane, Step, Use
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.failover import migrate, takeover
 from pvefleet.failover.destination import Migration
 from pvefleet.failover.migrate import Migrate
-from pvefleet.guests import guest_lanes
+from pvefleet.guests import guest_state
 from pvefleet.guests.guest_inventory import guest_inventory
-from pvefleet.guests.guest_lanes import PlacedGuest
-from pvefleet.ha import guest_steps
-from pvefleet.ha.guest_steps import STOPPED, HaGuest
+from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.ha.ha_orders import takes_orders
 from pvefleet.replication.replication_steps import COPY_READS
 
@@ -33,9 +31,6 @@ _ORDER_SECONDS = 30.0
 _TAKEN_UP = 120.0
 """HA works in rounds of 10 s, and an idle manager has to wake up first."""
 _PATIENCE = 900.0
-_SHUTDOWN = 180
-"""Seconds that a guest gets to shut down. None is ever stopped by force."""
-_AT_ONCE = 4
 
 
 def maintenance_step(node: str, pve_name: str, through: str) -> Step:
@@ -110,15 +105,27 @@ def _lane(migration: Migration, pve_names: Mapping[str, str], *, rests: bool = F
         *(() if rests else (partial(checks.takes_guests, node=migration.target),)),
         partial(checks.still_fits, vmid=migration.vmid, node=migration.target, unverified=migration.unverified),
     )
-    move = replace(move, gate=(*move.gate, *gate), gate_reads=move.gate_reads | _FITS, patience=_PATIENCE)
+    settled = (partial(_arrived_or_rolled_back, checks=move.settled, migration=migration),)
+    move = replace(
+        move, gate=(*move.gate, *gate), gate_reads=move.gate_reads | _FITS, patience=_PATIENCE, settled=settled
+    )
     return replace(lane, steps=(*before, move))
+
+
+def _arrived_or_rolled_back(facts: ClusterFacts, *, checks: tuple[Check, ...], migration: Migration) -> Verdict:
+    """Check a migration. A failed one that left the guest unlocked and as it was needs no manual intervention."""
+    verdict = first_unmet(checks, facts)
+    if not verdict.final:
+        return verdict
+    unchanged = takeover.arrived(facts, guest=replace(migration, target=migration.source), runs=migration.running)
+    return replace(verdict, undone=unchanged.met)
 
 
 def emptying_steps(premise: Emptied, *, rests: bool) -> Iterator[Step]:
     """Yield the steps that empty a node one after another; *rests*: is it in maintenance already?"""
     node, through = premise.node, premise.through
     yield from (eject_step(media, node) for media in by_guest(premise.media).values())
-    yield from (stop_step(guest, node, through) for guest in premise.stops)
+    yield from (step for guest in premise.stops for step in stop_steps(guest, premise))
     if not rests:
         yield maintenance_step(node, premise.pve_names[node], through)
     for migration in premise.migrations:
@@ -145,15 +152,9 @@ def eject_step(media: Sequence[Medium], node: str) -> Step:
             Command(node, ("qm", "set", str(vmid), f"--{one.drive}", "none,media=cdrom"), _ORDER_SECONDS)
             for one in media
         ),
-        done=(partial(_or_left, checks=(partial(_ejected, media=tuple(media)),), node=node, vmid=vmid),),
+        done=(partial(checks.holds_or_left, checks=(partial(_ejected, media=tuple(media)),), node=node, vmid=vmid),),
         within=_TAKEN_UP,
     )
-
-
-def _or_left(facts: ClusterFacts, *, checks: tuple[Check, ...], node: str, vmid: int) -> Verdict:
-    """Do the checks hold, or has HA moved the guest away by itself? Then it is left as it is, where it is."""
-    left = takeover.taken(facts, node=node, vmids=(vmid,))
-    return left if left.met else first_unmet(checks, facts)
 
 
 def _ejected(facts: ClusterFacts, *, media: Sequence[Medium]) -> Verdict:
@@ -167,64 +168,12 @@ def _ejected(facts: ClusterFacts, *, media: Sequence[Medium]) -> Verdict:
     return MET
 
 
-def stop_step(guest: StoppedGuest, node: str, through: str) -> Step:
-    """Return the step that shuts a guest down for the time. One that HA looks after, HA has to be told about."""
-    back = start_step(guest, node, through)
-    if guest.ha is not None:
-        wanted = _managed(guest, stops=True)
-        step = guest_steps.change(
-            (wanted,), through=through, id=f"stop/{guest.vmid}", title=f"shut {wanted.shown} down"
-        )
-        done, settled = (
-            (partial(_or_left, checks=checks, node=node, vmid=guest.vmid),) for checks in (step.done, step.settled)
-        )
-        return replace(step, done=done, settled=settled, undo=back, standing=True)
-    place = PlacedGuest(guest.vmid, guest.type, node)
-    return Step(
-        id=f"stop/{guest.vmid}",
-        title=f"shut {place.shown} down",
-        reads=frozenset({Section.GUESTS, *guest_lanes.READS}),
-        gate=(partial(detached.idle, node=node, task=place.task),),
-        act=(place.command("shutdown", "--timeout", str(_SHUTDOWN), most=_AT_ONCE),),
-        done=(partial(takeover.does_not_run, node=node, vmid=guest.vmid),),
-        settled=(partial(detached.none_left, node=node, task=place.task),),
-        within=_SHUTDOWN + _TAKEN_UP,
-        undo=back,
-        standing=True,
-    )
-
-
-def start_step(guest: StoppedGuest, node: str, through: str) -> Step:
-    """Return the step that starts a guest again which was shut down for the time."""
-    if guest.ha is not None:
-        back = _managed(guest, stops=False)
-        return guest_steps.change((back,), through=through, id=f"start/{guest.vmid}", title=f"start {back.shown} again")
-    place = PlacedGuest(guest.vmid, guest.type, node)
-    return Step(
-        id=f"start/{guest.vmid}",
-        title=f"start {place.shown} again",
-        reads=frozenset({Section.GUESTS, *guest_lanes.READS}),
-        gate=(
-            partial(takeover.still_on, node=node, vmids=(guest.vmid,)),
-            partial(detached.idle, node=node, task=place.task),
-        ),
-        act=(place.command("start", most=_AT_ONCE),),
-        done=(partial(_runs, node=node, vmid=guest.vmid),),
-        within=_SHUTDOWN + _TAKEN_UP,
-    )
-
-
-def _managed(guest: StoppedGuest, *, stops: bool) -> HaGuest:
-    """Return the change of what HA does with a guest: that it is off, or what was before."""
-    assert guest.ha is not None
-    sid = f"{'vm' if guest.type == 'qemu' else 'ct'}:{guest.vmid}"
-    before, after = guest.ha, replace(guest.ha, state=STOPPED)
-    return HaGuest(sid, f"{sid} {guest.name}".rstrip(), *((before, after) if stops else (after, before)))
-
-
-def _runs(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
-    seen = next((one for one in facts.seen if one.name == node), None)
-    found = seen.guest_processes.value if seen and seen.guest_processes else None
-    if found is None:
-        return unmet(f"what runs on {node} was not seen")
-    return MET if vmid in found.vms | found.containers else unmet(f"guest {vmid} does not run yet")
+def then_verify(lanes: Iterable[Lane], promises: Sequence[GuestPromise], node: str) -> Iterator[Lane]:
+    """Yield *lanes*, and a last lane that verifies *promises* after all of them have ended."""
+    uses = []
+    for number, lane in enumerate(lanes):
+        # Each lane holds a use of its own. The last lane needs them all, so it cannot begin earlier.
+        uses.append(Use(f"lane:{number}"))
+        yield replace(lane, uses=(*lane.uses, uses[-1]))
+    if steps := guest_state.verification_step(promises, id=f"verify/{node}"):
+        yield Lane(steps, tuple(uses))

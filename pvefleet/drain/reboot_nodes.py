@@ -16,14 +16,17 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.timers import cluster_timers
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
-from pvefleet.drain import ceph_steps, checks, going_down, node_steps, update_packages
+from pvefleet.core.words import listed
+from pvefleet.drain import ceph_steps, checks, going_down, node_steps, stop_steps, update_packages
 from pvefleet.drain.ceph_steps import CephBefore
-from pvefleet.drain.emptying import READS, Emptied, emptied
-from pvefleet.drain.guest_verdicts import Wish, guest_verdicts
+from pvefleet.drain.emptying import READS, Emptied, can_be_emptied, emptied, plan_rows, verdicts_in_turn
+from pvefleet.drain.guest_verdicts import GuestVerdicts, Wish
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads, Section
 from pvefleet.findings.reboots import GOES_ON_ELSEWHERE
+from pvefleet.guests import guest_state
+from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.ha import disarmed_ha
 
 _BOOT = 1200.0
@@ -31,6 +34,8 @@ _BOOT = 1200.0
 _LEAST_HOLD = 3.0
 _HA_ROUND = 12.0
 """Seconds in which the HA manager has looked once, and begun to bring guests back."""
+_CAPACITY_TIMEOUT = 300.0
+"""Seconds to wait for a lock to go, or for memory that the previous turn's guests still hold."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +102,7 @@ class Reboot(Procedure[Premise]):
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what speaks against it, for all nodes before the first goes down."""
-        yield from going_down.findings(facts, self.nodes, self.wish, here="")
+        yield from going_down.findings(facts, self._order(facts), self.wish, here="")
         for node in (one for one in self.nodes if self._stands_on(facts, one)):
             yield GOES_ON_ELSEWHERE.finding(node, f"{node} is the last, and its reboot goes on from another machine")
         if self.update:
@@ -105,14 +110,14 @@ class Reboot(Procedure[Premise]):
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return what becomes of each guest while its node is away."""
-        return tuple(row for node in self._order(facts) for row in guest_verdicts(facts, node, self.wish).rows(node))
+        return plan_rows(facts, self._order(facts), self.wish)
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return the turns."""
         timers = cluster_timers(facts)
         if timers is None:
             raise Refused("no node says with which timers corosync runs")
-        turns = tuple(turn_of(facts, node, self.wish) for node in self._order(facts))
+        turns = tuple(turn_of(facts, *judged) for judged in verdicts_in_turn(facts, self._order(facts), self.wish))
         if self.update:
             turns = tuple(_with_lists(facts, turn) for turn in turns)
         hold = max(_LEAST_HOLD, 2 * (timers.worst_case - timers.token))
@@ -135,6 +140,7 @@ class Reboot(Procedure[Premise]):
         yield from self._give_back(turn)
         boots = {each.emptied.node: each.boot for each in premise.turns}
         yield from ceph_steps.recovery(premise.ceph, turn.emptied.node, boots)
+        yield from guest_state.verification_step(_promises_after(turn, premise), id=f"verify/{turn.emptied.node}")
 
     def _order(self, facts: ClusterFacts) -> tuple[str, ...]:
         """Return the nodes as their turns come: the HA manager's late, and last the one that we stand on."""
@@ -146,20 +152,31 @@ class Reboot(Procedure[Premise]):
         return next_boot.asked_from(facts, node) or (machine is not None and machine.hostname == self.here)
 
     def _empty(self, turn: Turn) -> Iterator[Step]:
-        one = turn.emptied
-        service = _service(turn)
-        for step in node_steps.emptying_steps(one, rests=turn.rests):
-            if step.id == f"maintenance/{one.node}":
-                yield replace(step, until=service.id, undo=None, standing=False)
+        """Yield the steps that empty a node. Capacity is checked before the first, and before HA moves its guests."""
+        planned = turn.emptied
+        capacity = partial(can_be_emptied, planned=planned, wish=self.wish, accepted=self.accepted)
+        for number, step in enumerate(node_steps.emptying_steps(planned, rests=turn.rests)):
+            maintenance = step.id == f"maintenance/{planned.node}"
+            if maintenance:
+                adapted = replace(step, until=_service(turn).id, undo=None, standing=False)
             else:
-                yield replace(_before_reboot(step, turn), standing=False)
+                # run.clean leaves guests where they are, but never leaves an HA resource ignored.
+                adapted = replace(_before_reboot(step, turn), standing=step.id.startswith("ignore/"))
+            if maintenance or number == 0:
+                adapted = replace(
+                    adapted,
+                    gate=(*step.gate, capacity),
+                    gate_reads=step.gate_reads | READS,
+                    patience=max(step.patience, _CAPACITY_TIMEOUT),
+                )
+            yield adapted
 
     def _give_back(self, turn: Turn) -> Iterator[Step]:
         one = turn.emptied
         if not turn.rests:
             # HA brings its guests back by itself: the next node has to wait for that.
             yield replace(_service(turn), settled=(disarmed_ha.quiet,), within=one.within, hold=_HA_ROUND)
-        yield from (node_steps.start_step(guest, one.node, one.through) for guest in one.stops)
+        yield from (stop_steps.start_step(guest, one.node, one.through) for guest in one.stops)
         yield from (node_steps.home_step(migration, one.pve_names) for migration in one.migrations)
 
     def _reboot(self, turn: Turn, premise: Premise) -> Step:
@@ -176,6 +193,7 @@ class Reboot(Procedure[Premise]):
                 cluster_health.links_whole,
                 partial(going_down.spared, node=node, accepted=self.accepted),
                 partial(checks.left_by_ha, node=node),
+                partial(guest_state.guests_as_promised, promises=turn.emptied.promises),
                 partial(checks.nothing_runs, node=node),
                 *ceph_steps.may_go(node, accepted=self.accepted),
             ),
@@ -201,6 +219,18 @@ class Reboot(Procedure[Premise]):
             return ()
         return tuple(update_packages.kept_files(observe(frozenset({Section.PACKAGES})), self.nodes))
 
+    def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
+        """Name the guests that the run has stopped, and the nodes that it has not rebooted."""
+        notes, command = stop_steps.recovery((turn.emptied for turn in premise.turns), acted)
+        remaining = [turn.emptied.node for turn in premise.turns if f"reboot/{turn.emptied.node}" not in acted]
+        if 0 < len(remaining) < len(premise.turns):
+            options = {"--stop-rest": self.stop_rest, "--eject": self.eject, "--update": self.update}
+            arguments = " ".join((*remaining, *(option for option, given in options.items() if given)))
+            notes += (
+                f"some nodes were not rebooted. If the run is closed, continue with: fab node.reboot {arguments}",
+            )
+        return notes, command
+
     def instead(self, step: str) -> tuple[str, ...]:
         """Return what to do about a node that does not come back, or was not upgraded."""
         verb, _, node = step.partition("/")
@@ -221,7 +251,21 @@ class UpdateAndReboot(Reboot):
 
 def _service(turn: Turn) -> Step:
     one = turn.emptied
-    return node_steps.service_step(one.node, one.pve_names[one.node], one.through)
+    step = node_steps.service_step(one.node, one.pve_names[one.node], one.through)
+    staying = f", except {listed(one.without_failback)} (failback is off)" if one.without_failback else ""
+    return replace(step, title=step.title + staying)
+
+
+def _promises_after(turn: Turn, premise: Premise) -> tuple[GuestPromise, ...]:
+    """Return the promises for the guests of this turn and of all earlier ones. HA chooses the node of an HA guest."""
+    promises: dict[int, GuestPromise] = {}
+    for done in premise.turns[: premise.turns.index(turn) + 1]:
+        planned = done.emptied
+        for promise in planned.promises:
+            promises[promise.vmid] = replace(promise, node="" if promise.vmid in planned.by_ha else planned.node)
+        for guest in planned.stops:
+            promises[guest.vmid] = GuestPromise(guest.vmid, guest.type, True, "" if guest.ha else planned.node)
+    return tuple(promises.values())
 
 
 def _before_reboot(step: Step, turn: Turn) -> Step:
@@ -237,9 +281,9 @@ def _with_lists(facts: ClusterFacts, turn: Turn) -> Turn:
     return replace(turn, lists=lists)
 
 
-def turn_of(facts: ClusterFacts, node: str, wish: Wish) -> Turn:
+def turn_of(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Turn:
     """Return how *node* is emptied, and what tells its next boot from this one."""
-    found = emptied(facts, node, guest_verdicts(facts, node, wish))
+    found = emptied(facts, node, verdicts)
     machine = next((one.machine.value for one in facts.seen if one.name == node), None)
     if machine is None:
         raise Refused(f"since when {node} runs was not seen")

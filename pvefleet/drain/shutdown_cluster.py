@@ -19,7 +19,7 @@ from pvefleet.cluster.status import GuestState
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.words import count, listed
-from pvefleet.drain import ceph_steps, site_checks, site_steps
+from pvefleet.drain import autostart, ceph_steps, site_checks, site_steps
 from pvefleet.drain.ceph_steps import CephBefore
 from pvefleet.drain.guest_verdicts import SHUT_DOWN
 from pvefleet.drain.startup_order import SiteGuest, start_groups
@@ -35,11 +35,13 @@ from pvefleet.findings.site import (
     SITE_HA_GAVE_UP,
     SITE_NODE_SILENT,
 )
+from pvefleet.guests import guest_state
 from pvefleet.guests.guest_inventory import CONSOLES, Guest, guest_inventory
 from pvefleet.guests.guest_startup import startup_of
+from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.ha import disarmed_ha
 from pvefleet.ha.disarm import DisarmHa
-from pvefleet.ha.guest_steps import IGNORED, settings_of
+from pvefleet.ha.guest_steps import IGNORED, STARTED, settings_of
 
 READS = frozenset(
     {Section.GUESTS, Section.GUEST_CONFIGS, Section.GUEST_MARKS, Section.HA, Section.TASKS, *ceph_steps.BACK_READS}
@@ -59,6 +61,7 @@ class Premise:
         monitors: the nodes with Ceph's monitors.
         ceph: how Ceph is before; None where there is none.
         services: the nodes whose HA services are stopped in this order, where the HA manager cannot be told.
+        kept_off: the stopped HA guests whose ``onboot`` option is cleared until ``cluster.start``.
     """
 
     cluster: str
@@ -69,6 +72,7 @@ class Premise:
     monitors: tuple[str, ...]
     ceph: CephBefore | None = None
     services: tuple[str, ...] = ()
+    kept_off: tuple[SiteGuest, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,11 +144,12 @@ class ShutdownCluster(Procedure[Premise]):
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return the guests that are shut down, the first ones first."""
         groups = reversed(start_groups(_site_guests(facts)))
-        return tuple(
+        rows = (
             GuestMove(one.vmid, one.name, one.node, "", None, None, False, "", (), how=SHUT_DOWN)
             for group in groups
             for one in group.guests
         )
+        return (*rows, *autostart.rows(facts))
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return what runs, and the order of the nodes."""
@@ -168,6 +173,7 @@ class ShutdownCluster(Procedure[Premise]):
             turns=_turns(tuple(boots), monitors, self._standing(facts)),
             monitors=monitors,
             ceph=ceph_steps.before(facts, tuple(boots)),
+            kept_off=autostart.guests_to_keep_off(facts),
         )
 
     def _standing(self, facts: ClusterFacts) -> str:
@@ -187,9 +193,14 @@ class ShutdownCluster(Procedure[Premise]):
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane: HA, the guests in the reverse of their startup order, the nodes."""
-        yield Lane(
-            (*self._ha(premise), *self._guests(premise), *self._ceph(premise), *self._off(premise)),
-        )
+        onboot = [_until_off(autostart.clear_step(premise.kept_off), premise)] if premise.kept_off else []
+        first, *rest = (*self._ha(premise), *self._guests(premise), *onboot, *self._ceph(premise), *self._off(premise))
+        if first.undo is not None:
+            # An undo ends with the first step, so that one verifies that all guests run again.
+            started = (guest for guest in premise.guests if guest.ha is None or guest.ha.state == STARTED)
+            promises = [GuestPromise(guest.vmid, guest.type, True) for guest in started]
+            first = replace(first, undo=guest_state.with_verification(first.undo, promises))
+        yield Lane((first, *rest))
 
     def _ha(self, premise: Premise) -> Iterator[Step]:
         if premise.through:

@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import ceph_health, cluster_health
 from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet
 from pvefleet.core.finding import Finding
-from pvefleet.drain import ceph_steps, checks, going_down, node_steps
-from pvefleet.drain.emptying import READS, Emptied, emptied
+from pvefleet.drain import ceph_steps, checks, going_down, node_steps, stop_steps
+from pvefleet.drain.emptying import READS, Emptied, emptied, plan_rows
 from pvefleet.drain.guest_verdicts import Wish, guest_verdicts
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads, Section
+from pvefleet.guests import guest_state
 
 _OFF = 600.0
 
@@ -66,7 +68,7 @@ class Shutdown(Procedure[Emptied]):
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return what becomes of each guest of the node."""
-        return tuple(guest_verdicts(facts, self.node, self.wish).rows(self.node))
+        return plan_rows(facts, (self.node,), self.wish)
 
     def premise(self, facts: ClusterFacts) -> Emptied:
         """Return who goes, and who is shut down."""
@@ -76,7 +78,20 @@ class Shutdown(Procedure[Emptied]):
         """Yield one lane: it goes down once everybody has left."""
         by = f"{self.name} {self.node}"
         noout = ceph_steps.noout_of(self.node, premise.through, by=by, accepted=self.accepted)
-        yield Lane((*node_steps.emptying_steps(premise, rests=False), noout, self._off(premise)))
+        stops = {f"stop/{guest.vmid}" for guest in premise.stops}
+        emptying = (
+            replace(step, done=(partial(_holds_or_off, checks=step.done, node=self.node),))
+            if step.id in stops
+            else step
+            for step in node_steps.emptying_steps(premise, rests=False)
+        )
+        running = [promise for promise in premise.promises if promise.running]
+        verify = guest_state.verification_step(running, id=f"verify/{self.node}")
+        yield Lane((*emptying, noout, self._off(premise), *verify))
+
+    def recovery(self, premise: Emptied, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
+        """Name the guests that the run has stopped, and the command that starts them."""
+        return stop_steps.recovery((premise,), acted)
 
     def measured(self, premise: Emptied, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
         """Return that ``noout`` stays, where it was set for this."""
@@ -95,6 +110,7 @@ class Shutdown(Procedure[Emptied]):
                 cluster_health.links_whole,
                 partial(going_down.spared, node=self.node, accepted=self.accepted),
                 partial(checks.left_by_ha, node=self.node),
+                partial(guest_state.guests_as_promised, promises=premise.promises),
                 partial(checks.nothing_runs, node=self.node),
                 *ceph_steps.may_go(self.node, accepted=self.accepted),
             ),
@@ -103,3 +119,8 @@ class Shutdown(Procedure[Emptied]):
             done=(partial(going_down.gone, node=self.node),),
             within=_OFF,
         )
+
+
+def _holds_or_off(facts: ClusterFacts, *, checks: tuple[Check, ...], node: str) -> Verdict:
+    """Check that a guest was shut down. A resumed run cannot read that from a node that is already off."""
+    return MET if going_down.gone(facts, node=node).met else first_unmet(checks, facts)

@@ -84,6 +84,7 @@ def started(last: Recorded | None, key: str) -> StartCluster:
         through=before.through,
         services=before.services,
         ceph=before.ceph,
+        kept_off=tuple(guest.vmid for guest in before.kept_off),
         key=key,
     )
 

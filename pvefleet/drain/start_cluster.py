@@ -18,7 +18,7 @@ from pvefleet.cluster.status import GuestState
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.words import count
-from pvefleet.drain import ceph_steps, site_checks, site_steps
+from pvefleet.drain import autostart, ceph_steps, site_checks, site_steps
 from pvefleet.drain.ceph_steps import CephBefore
 from pvefleet.drain.startup_order import SiteGuest, start_groups
 from pvefleet.engine.procedure import Lane, Procedure, Step
@@ -26,8 +26,10 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.failover.checks import sid
 from pvefleet.findings.site import SITE_NODE_SILENT, SITE_NOT_RECORDED
-from pvefleet.guests.guest_inventory import Guest, guest_inventory
+from pvefleet.guests import guest_state
+from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_startup import startup_of
+from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.ha import disarmed_ha
 from pvefleet.ha.disarm import ArmHa
 from pvefleet.ha.guest_steps import IGNORED, STARTED, settings_of
@@ -47,6 +49,7 @@ class Premise:
         by_ha: those that HA starts.
         ceph: how Ceph was before the site went off; None where there is none.
         services: the nodes whose HA services are started for that, where they were stopped.
+        kept_off: the guests whose ``onboot`` option is restored.
     """
 
     through: str
@@ -54,6 +57,7 @@ class Premise:
     by_ha: tuple[SiteGuest, ...]
     ceph: CephBefore | None = None
     services: tuple[str, ...] = ()
+    kept_off: tuple[SiteGuest, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +72,7 @@ class StartCluster(Procedure[Premise]):
         services: the nodes whose HA services it had stopped.
         ceph: how Ceph was then; None where there is none.
         key: what tells its tasks from those of other runs.
+        kept_off: the guests whose ``onboot`` option the shutdown has cleared.
     """
 
     name: ClassVar[str] = "cluster.start"
@@ -83,6 +88,7 @@ class StartCluster(Procedure[Premise]):
     ceph: CephBefore | None = None
     key: str = ""
     accepted: tuple[str, ...] = ()
+    kept_off: tuple[int, ...] = ()
 
     @property
     def summary(self) -> str:
@@ -120,7 +126,7 @@ class StartCluster(Procedure[Premise]):
             why = how = ""
             if there is None:
                 why = "it does not exist any more"
-            elif there.node != guest.node:
+            elif there.node != guest.node and guest.vmid not in managed:
                 why = f"somebody has moved it to {there.node} since"
             elif there.state is GuestState.RUNNING:
                 how = "runs already"
@@ -136,15 +142,22 @@ class StartCluster(Procedure[Premise]):
             raise Refused("which guests there are was not read", hint="fab cluster.status")
         ha = ArmHa().premise(facts)
         places, managed = {one.vmid: one.node for one in inventory.guests}, self._managed(facts)
-        there = [one for one in self._wanted(facts) if places.get(one.vmid) == one.node and one.node not in self._away]
+        there = [
+            guest for guest in self._wanted(facts) if guest.vmid in places and places[guest.vmid] not in self._away
+        ]
         # What the shutdown has disarmed is armed, whatever a node says that is still booting.
         arms = self.arms and (ha.disarmed or self.ran is not None)
         return Premise(
             through=(ha.through or self.through) if arms else "",
             services=(ha.services or self.services) if arms else (),
-            guests=tuple(one for one in there if one.vmid not in managed),
+            guests=tuple(one for one in there if one.vmid not in managed and places[one.vmid] == one.node),
             by_ha=tuple(one for one in there if managed.get(one.vmid) == STARTED),
             ceph=self.ceph,
+            kept_off=tuple(
+                SiteGuest(guest.vmid, guest.type, guest.node, guest.name or "")
+                for guest in inventory.guests
+                if guest.vmid in self.kept_off and guest.node not in self._away
+            ),
         )
 
     def _wanted(self, facts: ClusterFacts) -> tuple[SiteGuest, ...]:
@@ -154,7 +167,7 @@ class StartCluster(Procedure[Premise]):
         return tuple(
             SiteGuest(one.vmid, one.type, one.node, one.name or "", startup_of(one.conf))
             for one in guest_inventory(facts).guests
-            if _starts_with_node(one)
+            if autostart.starts_with_node(one)
         )
 
     def _managed(self, facts: ClusterFacts) -> Mapping[int, str]:
@@ -199,18 +212,20 @@ class StartCluster(Procedure[Premise]):
             yield site_steps.start_step(group, key=self.key, last=number == len(groups))
         if premise.through:
             yield replace(disarmed_ha.arm_step(premise.through, starts=premise.services), atomic=True)
+        if premise.kept_off:
+            yield autostart.restore_step(premise.kept_off)
         if every := (*premise.guests, *premise.by_ha):
+            promises = tuple(GuestPromise(guest.vmid, guest.type, True) for guest in every)
             yield Step(
                 id="all",
                 title=f"see {count(len(every), 'guest')} run that ran before",
-                reads=site_steps.GUEST_READS,
+                reads=site_steps.GUEST_READS | guest_state.READS,
                 gate=(),
                 act=(),
-                done=(partial(site_checks.all_run, guests=every, key=self.key),),
+                done=(
+                    partial(site_checks.all_run, guests=premise.guests, key=self.key),
+                    partial(guest_state.guests_as_promised, promises=promises),
+                ),
                 within=_HA_STARTS,
                 atomic=True,
             )
-
-
-def _starts_with_node(guest: Guest) -> bool:
-    return guest.conf is not None and guest.conf.get("onboot") == "1" and guest.conf.get("template") != "1"

@@ -177,7 +177,7 @@ class ArmHa(_SwitchHa):
         if premise.disarmed:
             # Nobody waits for a node that is away: whoever arms HA wants to know now.
             step = disarmed_ha.arm_step(premise.through, starts=premise.services)
-            yield Lane((replace(step, patience=0.0),))
+            yield Lane((replace(step, patience=0.0, atomic=True),))
 
 
 def _view(facts: ClusterFacts) -> HaView:

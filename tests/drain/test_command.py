@@ -11,7 +11,8 @@ from pvefleet.app.change import ChangeOptions, change
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.core.errors import UsageError
 from pvefleet.drain import command
-from pvefleet.drain.drain_node import Drain, Undrain
+from pvefleet.drain.drain_node import Drain
+from pvefleet.drain.undrain_node import Undrain
 from tests.support.drain_stage import cluster
 from tests.support.staged_fleet import fleet_on
 
@@ -24,7 +25,7 @@ def test_another_machine_brings_back_what_this_one_has_drained(tmp_path: Path) -
     fleet = fleet_on(stage, tmp_path / "two")
     there = replace(fleet, targets=tuple(one for one in fleet.entries if one.name == "pve02"))
 
-    assert command.undrain(there) == Undrain("pve02", ((100, "pve01"), (102, "pve01")))
+    assert command.undrain(there) == Undrain("pve02", ((100, "pve01"), (102, "pve01")), evacuated=(103,))
 
 
 def test_a_reboot_is_of_the_nodes_that_are_named_and_knows_where_it_runs(tmp_path: Path) -> None:

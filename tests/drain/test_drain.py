@@ -10,7 +10,8 @@ import pytest
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.drain.checks import takes_guests
 from pvefleet.drain.command import undrained
-from pvefleet.drain.drain_node import Drain, Undrain
+from pvefleet.drain.drain_node import Drain
+from pvefleet.drain.undrain_node import Undrain
 from pvefleet.engine import copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from tests.support import branches
@@ -273,7 +274,7 @@ def test_whom_somebody_has_moved_since_stays_there(stage: DrainStage) -> None:
     back = undrained(copies.look(stage.process("later").site()).runs, "pve02")
 
     rows = {one.guest: (one.target, one.why) for one in plan(stage, back).guests}
-    assert rows == {100: ("", "somebody has moved it to pve03 since"), 102: ("pve02", "")}
+    assert rows == {100: ("", "somebody has moved it to pve03 since"), 102: ("pve02", ""), 103: ("pve02", "")}
 
 
 def test_a_second_undrain_has_nothing_left_to_bring_back(stage: DrainStage) -> None:

@@ -51,9 +51,23 @@ def replicating(stage: DrainStage) -> None:
     stage.cluster.syncing["pve02"] = {100}
 
 
+def migrating(stage: DrainStage) -> None:
+    stage.manager["service_status"]["vm:106"] = {"node": "pve02", "state": "migrate", "target": "pve01", "uid": "uid"}
+
+
+def managed_again(stage: DrainStage) -> None:
+    stage.cluster.obey(["ha-manager", "set", "vm:106", "--state", "started"])
+
+
+def started_again(stage: DrainStage) -> None:
+    stage.world["pve02"].vms[106] = "running"
+
+
 BREAKS: dict[str, dict[str, Callable[[DrainStage], object]]] = {
     "maintenance/pve02": {"takes_orders": disarmed, "pmxcfs_writable": read_only},
-    "stop/106": {"takes_orders": disarmed, "pmxcfs_writable": read_only},
+    "ignore/106": {"takes_orders": disarmed, "pmxcfs_writable": read_only, "carries_out": migrating},
+    "shutdown/106": {"idle": runs_already(106), "is_ignored_by_ha": managed_again},
+    "stop/106": {"takes_orders": disarmed, "pmxcfs_writable": read_only, "does_not_run": started_again},
     "stop/105": {"idle": runs_already(105)},
     "eject/107": {"pmxcfs_writable": read_only},
     "move/100": {
@@ -64,7 +78,9 @@ BREAKS: dict[str, dict[str, Callable[[DrainStage], object]]] = {
         "still_fits": on("pve01", lambda node: setattr(node, "memory", 2**20)),
     },
 }
-COVERED = {"move/100": {"speaks"}}
+AFTER = {"shutdown/106": "ignore/106", "stop/106": "shutdown/106"}
+"""Steps whose gates can be broken only after an earlier step is done."""
+COVERED = {"move/100": {"speaks"}, "stop/106": {"still_on"}}
 """Gates that no world breaks alone: another one sees the same."""
 DRAIN = Drain("pve02", stop_rest=True, eject=True)
 
@@ -90,7 +106,10 @@ def test_without_this_gate_it_would_have_gone_on(tmp_path: Path, step: str, gate
         broken: list[int] = []
 
         def spoil(moment: int, stage: DrainStage = stage, broken: list[int] = broken, process: Any = process) -> None:
-            if list(stage.root.glob("nodes/*/pvefleet/runs/*/journal")):
+            ready = step not in AFTER or any(
+                (event.step, event.phase) == (AFTER[step], "done") for event in process.events
+            )
+            if ready and list(stage.root.glob("nodes/*/pvefleet/runs/*/journal")):
                 broken.append(moment)
                 BREAKS[step][gate](stage)
 
@@ -113,6 +132,7 @@ LAST: dict[str, Callable[[DrainStage], object]] = {
     "links_whole": lambda stage: stage.world.cut.add(("pve03", 1)),
     "spared": lambda stage: setattr(stage.world, "expected", 5),
     "left_by_ha": still_there,
+    "guests_as_promised": on("pve01", lambda node: node.vms.update({100: "stopped"})),
     "nothing_runs": on("pve02", lambda node: node.ghosts.add(199)),
     "spared_by_ceph": on("pve02", lambda node: node.overrides.update({"ceph-daemons": (124, "", "")})),
 }

@@ -9,9 +9,10 @@ import pytest
 
 from pvefleet.cluster.run import RunState
 from pvefleet.drain.command import undrained
-from pvefleet.drain.drain_node import Drain, Undrain
+from pvefleet.drain.drain_node import Drain
 from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.drain.shutdown_node import Shutdown
+from pvefleet.drain.undrain_node import Undrain
 from pvefleet.engine import copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from tests.drain.test_drain import plan, run, running

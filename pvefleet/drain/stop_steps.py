@@ -1,0 +1,193 @@
+"""Steps that shut a guest down without force while its node is drained, and start it again.
+
+HA gives a guest 60 s to shut down and then kills a VM, and ``qm shutdown`` hands an HA guest over to HA. So the HA
+resource is set to ``ignored`` for the shutdown, and to ``stopped`` only after the guest is off.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import replace
+from functools import partial
+
+from pvefleet.cluster import detached_tasks as detached
+from pvefleet.cluster.ha_view import ha_view
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
+from pvefleet.core.words import duration
+from pvefleet.drain.checks import holds_or_left
+from pvefleet.drain.emptying import Emptied
+from pvefleet.drain.guest_verdicts import StoppedGuest
+from pvefleet.engine.procedure import Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Section
+from pvefleet.failover import takeover
+from pvefleet.guests import guest_lanes
+from pvefleet.guests.guest_lanes import PlacedGuest
+from pvefleet.guests.guest_marks import WORDS
+from pvefleet.guests.guest_startup import DEFAULT_SHUTDOWN_TIMEOUT
+from pvefleet.ha import guest_steps, ha_orders
+from pvefleet.ha.guest_steps import IGNORED, STARTED, STOPPED, HaGuest, settings_of
+
+_READS = frozenset({Section.GUESTS, *guest_lanes.READS})
+_MAX_PARALLEL = 4
+_MARGIN = 120.0
+_START_TIMEOUT = 300.0
+_HA_GATE_TIMEOUT = 120.0
+# Runs on the node even if pvefleet is killed. HA adopts a running guest, and restarts one that goes off later.
+_RETURN_TO_HA = f'ha-manager set "$1" --state {STARTED} >/dev/null 2>&1; exit "$said"'
+
+
+def stop_steps(guest: StoppedGuest, emptied: Emptied) -> tuple[Step, ...]:
+    """Return the steps that shut a guest down. An HA guest ends in the requested state ``stopped``."""
+    node, through = emptied.node, emptied.through
+    timeout = emptied.shutdown_timeouts.get(str(guest.vmid), DEFAULT_SHUTDOWN_TIMEOUT)
+    place = PlacedGuest(guest.vmid, guest.type, node)
+    start = start_step(guest, node, through)
+    shutdown = Step(
+        id=f"stop/{guest.vmid}",
+        title=f"shut {place.shown} down without force, within {duration(timeout)}",
+        reads=_READS,
+        gate=(partial(detached.idle, node=node, task=place.task),),
+        act=(place.command("shutdown", "--timeout", str(timeout), most=_MAX_PARALLEL),),
+        done=(partial(takeover.does_not_run, node=node, vmid=guest.vmid),),
+        settled=(partial(detached.none_left, node=node, task=place.task),),
+        within=timeout * -(-len(emptied.stops) // _MAX_PARALLEL) + _MARGIN,
+    )
+    if guest.ha is None:
+        return (replace(shutdown, undo=start, standing=True),)
+    *before, stop = _ha_stop_steps(guest, place, shutdown, through)
+    return (*before, replace(stop, undo=start, standing=True))
+
+
+def _ha_stop_steps(guest: StoppedGuest, place: PlacedGuest, shutdown: Step, through: str) -> Iterator[Step]:
+    sid, vmid, node = _sid(guest), guest.vmid, place.node
+
+    def unless_stopped_or_left(checks: tuple[Check, ...]) -> tuple[Check, ...]:
+        return (partial(_holds_or_stopped, checks=checks, sid=sid, node=node, vmid=vmid),)
+
+    restore = replace(
+        _set_state(guest, STARTED, through, f"manage/{vmid}", f"return {sid} to HA"),
+        done=(partial(_is_not_ignored, sid=sid),),
+    )
+    ignore = _set_state(guest, IGNORED, through, f"ignore/{vmid}", f"set {sid} to ignored, so that HA cannot force it")
+    yield replace(
+        ignore,
+        gate=(*ignore.gate, partial(ha_orders.carries_out, sid=sid)),
+        patience=_HA_GATE_TIMEOUT,
+        done=unless_stopped_or_left(ignore.done),
+        settled=unless_stopped_or_left(ignore.settled),
+        undo=restore,
+        standing=True,
+    )
+    (command,) = shutdown.act
+    on_failure = ("/bin/sh", "-c", _RETURN_TO_HA, "pvefleet-manage", sid)
+    yield replace(
+        shutdown,
+        id=f"shutdown/{vmid}",
+        reads=shutdown.reads | guest_steps.READS,
+        gate=(*shutdown.gate, partial(is_ignored_by_ha, sid=sid)),
+        patience=_HA_GATE_TIMEOUT,
+        act=(place.queue(command.argv, most=_MAX_PARALLEL, mend=on_failure, note=""),),
+        done=unless_stopped_or_left(shutdown.done),
+        undo=restore,
+    )
+    stop = _set_state(guest, STOPPED, through, f"stop/{vmid}", f"set {sid} to stopped")
+    yield replace(
+        stop,
+        gate_reads=frozenset({Section.GUESTS}),
+        gate=(*stop.gate, partial(takeover.still_on, node=node, vmids=(vmid,)), *shutdown.done),
+        done=(
+            partial(_is_not_ignored, sid=sid),
+            partial(holds_or_left, checks=stop.done, node=node, vmid=vmid),
+        ),
+        settled=(partial(holds_or_left, checks=stop.settled, node=node, vmid=vmid),),
+    )
+
+
+def start_step(guest: StoppedGuest, node: str, through: str) -> Step:
+    """Return the step that starts a guest again after a drain has shut it down."""
+    if guest.ha is not None:
+        title = f"start {_sid(guest)} {guest.name}".rstrip() + " again"
+        return _set_state(guest, STARTED, through, f"start/{guest.vmid}", title)
+    place = PlacedGuest(guest.vmid, guest.type, node)
+    return Step(
+        id=f"start/{guest.vmid}",
+        title=f"start {place.shown} again",
+        reads=_READS,
+        gate=(
+            partial(takeover.still_on, node=node, vmids=(guest.vmid,)),
+            partial(detached.idle, node=node, task=place.task),
+        ),
+        act=(place.command("start", most=_MAX_PARALLEL),),
+        done=(partial(_runs, node=node, vmid=guest.vmid),),
+        settled=(partial(detached.none_left, node=node, task=place.task),),
+        within=_START_TIMEOUT,
+    )
+
+
+def recovery(emptied: Iterable[Emptied], acted: Collection[str]) -> tuple[tuple[str, ...], str]:
+    """Name the guests that an unfinished run has stopped and not started again, and the command that starts them."""
+    notes: list[str] = []
+    command = ""
+    for premise in emptied:
+        stopped = [
+            f"{WORDS[guest.type]} {guest.vmid}"
+            for guest in premise.stops
+            if any(f"{verb}/{guest.vmid}" in acted for verb in ("ignore", "shutdown", "stop"))
+            and not any(f"{verb}/{guest.vmid}" in acted for verb in ("start", "manage"))
+        ]
+        if stopped:
+            command = f"fab node.undrain {premise.node}"
+            notes.append(
+                f"this run has shut down, or begun to shut down, {', '.join(stopped)} on {premise.node}. "
+                f"Once the run is closed, {command} starts stopped guests and restores their HA state."
+            )
+    return tuple(notes), command
+
+
+def is_ignored_by_ha(facts: ClusterFacts, *, sid: str) -> Verdict:
+    """Check that ``qm`` and ``pct`` act on the guest themselves, and that the CRM has dropped the resource."""
+    state = _requested_state(facts, sid)
+    if state != IGNORED:
+        return unmet(f"the requested HA state of {sid} is {state or 'unknown'}, so HA would handle the shutdown")
+    return guest_steps.obeyed(facts, sid=sid, state=IGNORED)
+
+
+def _is_not_ignored(facts: ClusterFacts, *, sid: str) -> Verdict:
+    state = _requested_state(facts, sid)
+    return unmet(f"the requested HA state of {sid} is {state or 'unknown'}") if state in (None, IGNORED) else MET
+
+
+def _holds_or_stopped(facts: ClusterFacts, *, checks: tuple[Check, ...], sid: str, node: str, vmid: int) -> Verdict:
+    """Check an early step of the shutdown. It is obsolete once the resource is ``stopped`` or has left the node."""
+    state = _requested_state(facts, sid)
+    if state == IGNORED:
+        return first_unmet(checks, facts)
+    return MET if state == STOPPED else holds_or_left(facts, checks=checks, node=node, vmid=vmid)
+
+
+def _requested_state(facts: ClusterFacts, sid: str) -> str | None:
+    """Return the requested state of an HA resource; None if it was not read or is no longer configured."""
+    resource = (ha_view(facts, membership(facts)).resources or {}).get(sid)
+    return settings_of(resource).state if resource else None
+
+
+def _sid(guest: StoppedGuest) -> str:
+    return f"{'vm' if guest.type == 'qemu' else 'ct'}:{guest.vmid}"
+
+
+def _set_state(guest: StoppedGuest, state: str, through: str, id: str, title: str) -> Step:
+    assert guest.ha is not None
+    change = HaGuest(_sid(guest), _sid(guest), guest.ha, replace(guest.ha, state=state))
+    step = guest_steps.change((change,), through=through, id=id, title=title)
+    # The generic undo would set the state to "stopped", and HA would then force a running VM.
+    return replace(step, undo=None)
+
+
+def _runs(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
+    seen = next((member for member in facts.seen if member.name == node), None)
+    found = seen.guest_processes.value if seen and seen.guest_processes else None
+    if found is None:
+        return unmet(f"what runs on {node} was not seen")
+    return MET if vmid in found.vms | found.containers else unmet(f"guest {vmid} does not run yet")

@@ -1,0 +1,261 @@
+"""``node.undrain``: end a node's maintenance, and bring back the guests that drains have moved or shut down.
+
+The run is done only when every guest is back. Otherwise the drains' journals stay in force for the next undrain.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import ClassVar
+
+from pvefleet.cluster import ssh_trust
+from pvefleet.cluster.ha_view import HaView, ha_view
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.verdict import Verdict, lost
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.drain import ceph_steps, checks, node_steps, stop_steps
+from pvefleet.drain.emptying import READS, fails_back
+from pvefleet.drain.guest_verdicts import StoppedGuest
+from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Section
+from pvefleet.failover import migrate, takeover
+from pvefleet.failover.checks import sid
+from pvefleet.failover.destination import Migration, MigrationMode
+from pvefleet.failover.migrate import Migrate, row_of
+from pvefleet.failover.migration_plan import MigrationPlan, migration_plan
+from pvefleet.findings.drain import HA_TAKES_NO_ORDERS
+from pvefleet.guests.fit import doubt_findings
+from pvefleet.guests.guest_inventory import Guest, guest_inventory
+from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.ha import guest_steps
+from pvefleet.ha.estimate import estimate
+from pvefleet.ha.ha_orders import takes_orders
+from pvefleet.ha.move_order import MIGRATE, MoveOrder
+
+
+@dataclass(frozen=True, slots=True)
+class Returned:
+    """What comes back to a node. For *migrations* and *going* see :class:`Emptied`.
+
+    Attributes:
+        rests: is it in maintenance?
+        noout: the nodes through which Ceph's ``noout`` is taken back, where a change of ours has left it.
+        by_ha: the guests that HA brings back by itself, each with the node that it is on.
+        ordered: the migrations of HA guests that HA does not bring back by itself.
+        blocked: the guests that should return but cannot, each with the reason.
+        promises: the state of each guest at the end.
+    """
+
+    node: str
+    through: str
+    rests: bool
+    going: tuple[int, ...]
+    starts: tuple[StoppedGuest, ...]
+    migrations: tuple[Migration, ...] = field(compare=False)
+    pve_names: Mapping[str, str] = field(compare=False)
+    noout: tuple[str, ...] = ()
+    by_ha: tuple[tuple[int, str], ...] = field(default=(), compare=False)
+    ordered: migrate.Premise | None = field(default=None, compare=False)
+    blocked: tuple[tuple[int, str], ...] = field(default=(), compare=False)
+    promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class _Outlook:
+    """How each drained guest returns, or why it does not.
+
+    Attributes:
+        plan: the migrations that this run starts or orders.
+        by_ha: the guests that HA brings back by itself.
+        blocked: the guests that should return but cannot, each with the reason.
+        staying: the guests that are meant to stay where they are, each with the reason.
+    """
+
+    plan: MigrationPlan
+    by_ha: tuple[Guest, ...]
+    blocked: Mapping[int, str]
+    staying: Mapping[int, str]
+
+
+@dataclass(frozen=True, slots=True)
+class Undrain(Procedure[Returned]):
+    """End a node's maintenance, and bring back what was drained from it.
+
+    Attributes:
+        away: guests that a drain has migrated, or that HA has failed to bring back, each with the node that took it.
+        stopped: guests that a drain has shut down.
+        evacuated: guests that HA has moved away for a drain.
+    """
+
+    name: ClassVar[str] = "node.undrain"
+    reads: ClassVar[frozenset[Section]] = READS | ceph_steps.BACK_READS
+    premise_type: ClassVar[type[Returned]] = Returned
+    stops_all: ClassVar[bool] = False
+
+    node: str
+    away: tuple[tuple[int, str], ...] = ()
+    stopped: tuple[StoppedGuest, ...] = ()
+    evacuated: tuple[int, ...] = ()
+
+    @property
+    def summary(self) -> str:
+        """The first line of the plan."""
+        return f"give {self.node} its guests back"
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield the blockers: HA takes no orders, or a source that a migration depends on was not read."""
+        orders = takes_orders(facts)
+        if not orders.met:
+            yield HA_TAKES_NO_ORDERS.finding(facts.cluster or "cluster", orders.why)
+        yield from ssh_trust.strangers(facts, {self.node})
+        yield from doubt_findings(self._outlook(facts).plan.doubts)
+
+    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+        """Return which guests come back, and why the others do not."""
+        outlook = self._outlook(facts)
+        names = {guest.vmid: guest.name or "" for guest in guest_inventory(facts).guests}
+        rows = [row_of(migration) for migration in outlook.plan.migrations]
+        rows += [
+            GuestMove(guest.vmid, names[guest.vmid], guest.node, self.node, None, 0, True, "", (), how="by HA")
+            for guest in outlook.by_ha
+        ]
+        rows += [
+            GuestMove(vmid, names[vmid], "", "", None, None, False, why, ())
+            for vmid, why in {**outlook.staying, **outlook.blocked}.items()
+        ]
+        return tuple(sorted(rows, key=lambda row: row.guest))
+
+    def premise(self, facts: ClusterFacts) -> Returned:
+        """Return the guests to migrate, start and verify."""
+        if not (member := takeover.has_quorum(facts, node=self.node)).met:
+            raise Refused(member.why, hint="fab cluster.status")
+        inventory, view = guest_inventory(facts), ha_view(facts, membership(facts))
+        if not inventory.known or view.resources is None:
+            raise Refused("the guest list or the HA configuration could not be read", hint="fab cluster.status")
+        outlook = self._outlook(facts)
+        going = outlook.plan.migrations
+        # A drain that failed midway may have left an HA resource ignored, and the guest may have moved since.
+        ignored = {resource.vmid for resource in view.resources.values() if resource.state == guest_steps.IGNORED}
+        owned = {guest.vmid for guest in inventory.guests if guest.node == self.node}
+        starts = tuple(guest for guest in self.stopped if guest.vmid in owned or (guest.ha and guest.vmid in ignored))
+        ordered = ",".join(str(migration.vmid) for migration in going if migration.ha)
+        return Returned(
+            node=self.node,
+            through=guest_steps.writer(facts, view),
+            rests=not checks.in_service(facts, node=self.node).met,
+            going=tuple(migration.vmid for migration in going),
+            starts=starts,
+            migrations=tuple(migration for migration in going if not migration.ha),
+            pve_names={node.name: node.pve_name for node in facts.nodes},
+            noout=ceph_steps.left(facts),
+            by_ha=tuple((guest.vmid, guest.node) for guest in outlook.by_ha),
+            ordered=Migrate(self.node, ordered).premise(facts) if ordered else None,
+            blocked=tuple(outlook.blocked.items()),
+            promises=(
+                *(GuestPromise(guest.vmid, guest.type, True, self.node) for guest in outlook.by_ha),
+                *(GuestPromise(guest.vmid, guest.type, True) for guest in starts),
+                *(GuestPromise(migration.vmid, migration.type, migration.running) for migration in going),
+            ),
+        )
+
+    def lanes(self, premise: Returned) -> Iterator[Lane]:
+        """Yield the lanes that bring the guests back, and then verify them."""
+        yield from node_steps.then_verify(self._lanes(premise), premise.promises, self.node)
+
+    def recovery(self, premise: Returned, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:  # noqa: ARG002
+        """Point to the next undrain, which finishes the job."""
+        note = f"not all guests may be back on {self.node}. Fix the cause, then run node.undrain again."
+        return (note,), f"fab node.undrain {self.node}"
+
+    def _lanes(self, premise: Returned) -> Iterator[Lane]:
+        """Yield the end of the maintenance with the starts of HA guests, and a lane for each other guest."""
+        node, through = premise.node, premise.through
+        first = [node_steps.service_step(node, premise.pve_names[node], through)] if premise.rests else []
+        first += [stop_steps.start_step(guest, node, through) for guest in premise.starts if guest.ha]
+        if first:
+            yield Lane(tuple(first))
+        for guest in premise.starts:
+            if guest.ha is None:
+                yield Lane((stop_steps.start_step(guest, node, through),))
+        for migration in premise.migrations:
+            yield node_steps.moving_lane(migration, premise.pve_names)
+        if premise.ordered:
+            yield from Migrate(node, "").lanes(premise.ordered)
+        for vmid, why in premise.blocked:
+            yield Lane((_blocked_step(vmid, node, why),))
+        if premise.noout:
+            yield Lane((ceph_steps.release_when_well(premise.noout),))
+
+    def _outlook(self, facts: ClusterFacts) -> _Outlook:
+        view = ha_view(facts, membership(facts))
+        elsewhere = {guest.vmid: guest for guest in guest_inventory(facts).guests if guest.node != self.node}
+        by_ha, staying = self._ha_returns(facts, view, elsewhere)
+        decided = {guest.vmid for guest in by_ha} | staying.keys()
+        failed = {int(service.sid.partition(":")[2]) for service in view.services.values() if service.state == "error"}
+        blocked = {
+            vmid: f"its HA resource is in the error state. To recover it: fab ha.recover {vmid}"
+            for vmid in self.evacuated
+            if vmid in failed and vmid in elsewhere
+        }
+        in_service = checks.in_service(facts, node=self.node).met
+        wanted = []
+        for vmid, taker in self.away:
+            guest = elsewhere.get(vmid)
+            if guest is None or vmid in decided or vmid in blocked:
+                continue
+            order = MoveOrder(MIGRATE, sid(guest), self.node)
+            if guest.node != taker:
+                staying[vmid] = f"somebody has moved it to {guest.node} since"
+            elif in_service and sid(guest) in view.services and (objection := order.objection(facts, {})):
+                staying[vmid] = objection
+            else:
+                wanted.append(str(vmid))
+        plan = MigrationPlan((), ())
+        if wanted:
+            plan = migration_plan(facts, ",".join(wanted), self.node, MigrationMode.MIGRATE, with_ha=in_service)
+        blocked |= {guest.vmid: guest.why for guest in plan.staying}
+        blocked |= {
+            copy.guest.vmid: f"its disks are missing on {copy.source}: fab guest.failback --to {self.node} --plan"
+            for copy in plan.from_copies
+        }
+        return _Outlook(plan, by_ha, blocked, staying)
+
+    def _ha_returns(
+        self, facts: ClusterFacts, view: HaView, elsewhere: Mapping[int, Guest]
+    ) -> tuple[tuple[Guest, ...], dict[int, str]]:
+        """Return the guests that HA brings back once the maintenance ends, and why HA leaves the others."""
+        outcomes = estimate(facts, replace(view, node_states={**view.node_states, self.node: "online"})).outcomes
+        returning, staying = [], {}
+        failback = fails_back(view)
+        for guest in elsewhere.values():
+            service, outcome = view.services.get(sid(guest)), outcomes.get(sid(guest))
+            if service is None or outcome is None or self.node not in (service.maintenance_node, service.target):
+                continue
+            if outcome.runs and outcome.target == self.node:
+                returning.append(guest)
+            elif outcome.runs:
+                cause = "its HA rules prefer that node" if sid(guest) in failback else "failback is off"
+                staying[guest.vmid] = f"HA keeps it on {outcome.target or guest.node}, because {cause}"
+        return tuple(returning), staying
+
+
+def _blocked_step(vmid: int, node: str, why: str) -> Step:
+    """Return a step that fails unless the guest has returned by other means, so that the run does not count as done."""
+    return Step(
+        id=f"return/{vmid}",
+        title=f"bring guest {vmid} back to {node}",
+        gate=(partial(_is_blocked, why=why),),
+        act=(),
+        done=(partial(takeover.still_on, node=node, vmids=(vmid,)),),
+        within=0.0,
+        atomic=True,
+    )
+
+
+def _is_blocked(_facts: ClusterFacts, *, why: str) -> Verdict:
+    return lost(why)
