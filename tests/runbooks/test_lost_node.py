@@ -92,9 +92,7 @@ def test_status_and_power_on_warn_while_the_data_would_be_overwritten(
     world = with_a_recovered_guest(prefers_dead_node=prefers_dead_node, job_disabled=job_disabled, failback=failback)
     entry = fleet_of(world).entries[1]
 
-    refusals = returning.return_findings(
-        world.facts(*returning.READS), entry, Known((), (), (), ())
-    )
+    refusals = returning.return_findings(world.facts(*returning.READS), entry, Known((), (), (), ()))
 
     assert ("FOV-W-0020" in [finding.code for finding in refusals]) is overwrites
     assert (
@@ -147,7 +145,8 @@ def returned() -> FailoverWorld:
     world.ct(301, "pve03", "rootfs: local-zfs:subvol-301-disk-0,size=4G\n", status="running")
     world.job("301-0", "pve02", on="pve03", synced=None, tried=60, fails=1, exists=False)
     world.pools.snapshot("subvol-301-disk-0", f"__replicate_301-0_{int(NOW) - 900}__", 900, "pve02", "pve03")
-    world.pools.volume("pve02", "subvol-301-disk-0").written = 4096
+    old_volume = world.pools.volume("pve02", "subvol-301-disk-0", written=4096)
+    old_volume.size = None
     return world
 
 
@@ -163,5 +162,5 @@ def test_salvage_does_not_report_nothing_to_do_when_a_source_timed_out(source: s
     for node in world.nodes.values():
         node.overrides[source] = (124, "", "")
 
-    with pytest.raises(Refused):
+    with pytest.raises(Refused, match=r"was not read|gave its copy"):
         Salvage("pve02").premise(world.facts(*Salvage.reads))

@@ -1,0 +1,31 @@
+"""lost-node keeps the unreplicated data of a guest that HA has recovered and would fail back."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from lab.scenes import shell
+from tests.support.rehearsing import rehearsal
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
+
+RECOVERED = "until ha-manager status | grep -q 'vm:103 (pve02, started'; do sleep 2; done"
+
+
+def test_data_written_before_the_failure_survives_the_failback(tmp_path: Path) -> None:
+    with rehearsal("lost-node", tmp_path) as rehearsed:
+        lab = rehearsed.lab
+        # The sample's rule prefers pve01 for VM 103. The schedule keeps the write from being replicated.
+        shell(lab, "pve01", "pvesr update 103-0 --schedule yearly")
+        shell(lab, "pve01", "echo UNREPLICATED >/dev/zvol/rpool/data/vm-103-disk-0")
+        state = rehearsed.break_it()
+        assert "node=pve01" in state.settings
+        assert lab.exec("pve03", ["sh", "-c", RECOVERED], timeout=300)[0] == 0
+
+        rehearsed.by_the_tool(state)
+
+        assert "UNREPLICATED" in shell(lab, "pve01", "cat /dev/zvol/rpool/data/salvage-*-vm-103-disk-0")
+        assert "running" in shell(lab, "pve01", "qm status 103")
+        assert "failback 0" not in shell(lab, "pve01", "cat /etc/pve/ha/resources.cfg")
