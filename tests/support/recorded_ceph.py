@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-_FIXTURES = Path(__file__).parents[1] / "fixtures/ceph-18.2"
+_FIXTURES = Path(__file__).parents[1] / "fixtures/ceph-18.2/ok-to-stop"
 
 
 def ok_to_stop(state: str, daemons: str) -> tuple[int, str, str]:
