@@ -20,6 +20,7 @@ from benchmarks import (
     drain,
     engine,
     failover,
+    growth,
     large,
     membership,
     parsing,
@@ -42,6 +43,7 @@ HERE: Mapping[str, Callable[[Plan], Findings]] = {
     "startup": startup.measure,
     "parsing": parsing.measure,
     "large": large.measure,
+    "growth": growth.measure,
     "engine": engine.measure,
 }
 IN_LAB: Mapping[str, Callable[[Lab, Path, Plan], Findings]] = {

@@ -86,16 +86,32 @@ def ha_services(folder: Path, *, nodes: int, services: int) -> None:
     recording.save(world.look(Section.HA, Section.HA_HISTORY), folder)
 
 
-def guests_under_ha(folder: Path, *, nodes: int, guests: int) -> None:
-    """Record a cluster with so many guests that run under HA, on shared storage."""
+def shared_ha_guests(nodes: int, guests: int) -> DrainWorld:
+    """Return a cluster with so many small running HA guests on shared storage."""
     world = with_storages(DrainWorld(nodes))
     names = list(world.nodes)
     for number in range(guests):
         vmid, home = _FIRST + number, names[number % nodes]
-        world.vm(vmid, home, options(vmid).replace("local-zfs:", "nas:"), status="running")
+        text = options(vmid).replace("local-zfs:", "nas:").replace("vmbr1", "vmbr0").replace("x86-64-v2-AES", "kvm64")
+        world.vm(vmid, home, text.replace("memory: 8192", "memory: 64"), status="running")
         world.add(f"vm:{vmid}", home)
+    return world
+
+
+def replicated_guests(nodes: int, guests: int) -> DrainWorld:
+    """Return a cluster with so many small running guests, each with a replica on the next node."""
+    world = with_storages(DrainWorld(nodes))
+    names = list(world.nodes)
+    for number in range(guests):
+        replicas = {names[(number + 1) % nodes]: 60}
+        world.guest(_FIRST + number, replicas, "memory: 64\nonboot: 1\n", node=names[number % nodes])
+    return world
+
+
+def guests_under_ha(folder: Path, *, nodes: int, guests: int) -> None:
+    """Record a cluster with so many guests that run under HA, on shared storage."""
     sections = (Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG, Section.ROOM)
-    recording.save(world.look(*sections), folder)
+    recording.save(shared_ha_guests(nodes, guests).look(*sections), folder)
 
 
 def snapshots(folder: Path, *, nodes: int, guests: int, each: int) -> None:

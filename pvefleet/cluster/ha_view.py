@@ -11,6 +11,7 @@ from parsers.ha_resources_cfg import HaResource
 from parsers.ha_rules_cfg import HaRule
 from parsers.lrm_status import LrmStatus
 from parsers.manager_status import ManagerStatus, ServiceStatus
+from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.membership import Membership, in_no_cluster
 from pvefleet.cluster.stopped_agents import as_disarmed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -124,6 +125,19 @@ class HaView:
 
 def ha_view(facts: ClusterFacts, members: Membership) -> HaView:
     """Return HA as one picture; empty where no copy of the files was read."""
+    known = _known(facts)
+    if members not in known:
+        known[members] = _ha_view(facts, members)
+    return known[members]
+
+
+@cached_per_facts
+def _known(_facts: ClusterFacts) -> dict[Membership, HaView]:
+    """Return the views that were built from these facts. The gate of every guest's lane asks for one."""
+    return {}
+
+
+def _ha_view(facts: ClusterFacts, members: Membership) -> HaView:
     aliases = {node.pve_name: node.name for node in facts.nodes if node.pve_name != node.name}
     speaking = _speaking_node(facts, members)
     files = _files(speaking)

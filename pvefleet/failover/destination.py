@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
 from parsers.replication_cfg import ReplicationJob
 from parsers.storage_cfg import Storage
+from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.status import GuestState
@@ -163,7 +165,8 @@ def destination(
 ) -> Destination:
     """Return the node *to* as one that takes guests. *only_off*: of the jobs that lead there, those that are off."""
     view = view_of_record(facts)
-    leading = (job for job in view.jobs if copies_to(view, job) == to) if view else ()
+    jobs_by_target, replicated = _jobs(facts)
+    jobs = jobs_by_target.get(to, {})
     return Destination(
         facts=facts,
         to=to,
@@ -173,11 +176,23 @@ def destination(
         place=next((target_node(facts, to) for node in facts.seen if node.name == to), None),
         pools={node.name: pool_of(facts, node.name) for node in facts.seen},
         view=view,
-        jobs={job.guest: job for job in leading if job.disabled or not only_off},
+        jobs={vmid: job for vmid, job in jobs.items() if job.disabled} if only_off else jobs,
         free=free_space(facts, to),
-        replicated=frozenset(job.guest for job in view.jobs) if view else frozenset(),
+        replicated=replicated,
         accepted=accepted,
     )
+
+
+@cached_per_facts
+def _jobs(facts: ClusterFacts) -> tuple[Mapping[str, Mapping[int, ReplicationJob]], frozenset[int]]:
+    """Return the replication jobs by target node and guest ID, and the guests that have a job."""
+    view = view_of_record(facts)
+    if view is None:
+        return {}, frozenset()
+    by_target: dict[str, dict[int, ReplicationJob]] = defaultdict(dict)
+    for job in view.jobs:
+        by_target[copies_to(view, job)][job.guest] = job
+    return by_target, frozenset(job.guest for job in view.jobs)
 
 
 def _reasons(

@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Protocol
 
+from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.detached_tasks import task_on
 from pvefleet.cluster.expected_votes import absent_proven
 from pvefleet.cluster.ha_view import ha_view
@@ -70,6 +71,7 @@ def all_heard(facts: ClusterFacts, *, but: Collection[str]) -> Verdict:
     return unmet(f"{', '.join(silent)} is a member and does not answer") if silent else MET
 
 
+@cached_per_facts
 def owners(facts: ClusterFacts) -> Mapping[int, str] | None:
     """Return who owns each guest, by the names in hosts.toml; None where nobody says so, or not all say the same."""
     lists = [node.guests_owned.value for node in speaking(facts)]

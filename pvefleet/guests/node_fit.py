@@ -65,7 +65,7 @@ def can_recover(facts: ClusterFacts, guest: Guest, node: str, *, starts: bool = 
         reasons.append(Doubt(node, "replication.cfg", essential=True))
     elif wanted.disks and (job is None or job.remove_job):
         reasons.append(Obstacle(f"{node} has no copy of its disks"))
-    return Fit.of((*reasons, *can_start(wanted, _node(facts, node)).reasons))
+    return Fit.of((*reasons, *can_start(wanted, target_node(facts, node)).reasons))
 
 
 def can_migrate(
@@ -84,7 +84,7 @@ def can_migrate(
     if (wanted.disks or wanted.bound) and replication.file is None:
         return Fit(doubts=(Doubt(node, "replication.cfg", essential=True),))
     running = runs or guest.state is GuestState.RUNNING
-    migrating, target = migrating_guest(facts, guest, node, live=live and running), _node(facts, node)
+    migrating, target = migrating_guest(facts, guest, node, live=live and running), target_node(facts, node)
     reasons: list[Obstacle | Doubt] = []
     if guest.type == "qemu":
         reasons += _device_reasons(migrating, target, by_ha=by_ha)
@@ -93,7 +93,7 @@ def can_migrate(
         # The devices of the running VM count, not its pending ones, and its cloud-init image is not generated again.
         reasons += _node_reasons(wanted, target)
         reasons += _file_reasons((file for file in wanted.files if file.key == "hookscript"), target)
-        reasons += _live_reasons(migrating, _node(facts, guest.node), target)
+        reasons += _live_reasons(migrating, target_node(facts, guest.node), target)
     elif running:
         reasons += can_start(wanted, target).reasons
     else:
@@ -136,7 +136,6 @@ class _Index:
 
     jobs: Mapping[tuple[int, str], ReplicationJob]
     clones: Mapping[tuple[int, str], list[int]]
-    nodes: dict[str, TargetNode] = field(default_factory=dict)
     needs: dict[int, tuple[GuestConf, Needs]] = field(default_factory=dict)
 
 
@@ -151,13 +150,6 @@ def _index(facts: ClusterFacts) -> _Index:
             for template in cloned_from(guest.conf) - {guest.vmid}:
                 clones[template, guest.node].append(guest.vmid)
     return _Index({(job.guest, copies_to(replication, job)): job for job in replication.jobs}, clones)
-
-
-def _node(facts: ClusterFacts, name: str) -> TargetNode:
-    nodes = _index(facts).nodes
-    if name not in nodes:
-        nodes[name] = target_node(facts, name)
-    return nodes[name]
 
 
 def _start_reasons(guest: Needs, node: TargetNode) -> _Reasons:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from copy import copy
 from dataclasses import dataclass, field
 
+from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_prerequisites import LocalFiles, Qemu
 from pvefleet.facts.room import Machinery
@@ -95,7 +97,21 @@ class TargetNode:
 
 
 def target_node(facts: ClusterFacts, name: str) -> TargetNode:
-    """Return the node *name* with all the capacity that it has now."""
+    """Return the node *name* with all the capacity that it has now. The caller may count guests in."""
+    known = _known(facts)
+    if name not in known:
+        known[name] = _read(facts, name)
+    node = copy(known[name])
+    node.space = dict(node.space)
+    return node
+
+
+@cached_per_facts
+def _known(_facts: ClusterFacts) -> dict[str, TargetNode]:
+    return {}
+
+
+def _read(facts: ClusterFacts, name: str) -> TargetNode:
     node = next((node for node in facts.seen if node.name == name), None)
     if node is None or node.room is None:
         return TargetNode(name, pool_of(facts, name), None, None)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import io
-import time
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -16,6 +16,7 @@ from pvefleet.ha.forecast import Fate
 from pvefleet.ha.what_if import Supposition, what_if
 from pvefleet.ha.what_if_report import WhatIfReport
 from tests.support.ha_world import HaWorld
+from tests.support.operations import count_operations
 from tests.support.presented import present
 from tests.support.replication_world import ReplicationWorld
 
@@ -186,20 +187,31 @@ def test_its_text_fits_and_tells_the_others_in_a_line() -> None:
     assert any(line.split() == ["vm:100", "vm100", "pve01", "pve03", "is", "started", "again"] for line in lines)
 
 
-@pytest.mark.alone
-@pytest.mark.usefixtures("own_heap")
-def test_five_thousand_guests_take_less_than_two_seconds() -> None:
-    world = Cluster(16)
-    names = list(world.nodes)
-    for vmid in range(1000, 6000):
-        world.vm(vmid, names[vmid % 16], SHARED.format(vmid), status="running")
-        world.add(f"vm:{vmid}", names[vmid % 16])
-        if vmid % 10 == 0:
-            world.resource_affinity(f"apart{vmid}", "negative", f"vm:{vmid},vm:{vmid - 1000 + 1001}")
-    seen = facts(world)
-    began = time.process_time()
+def test_the_forecast_grows_linearly_with_the_guests() -> None:
+    def operations(guests: int) -> int:
+        world = Cluster(4)
+        names = list(world.nodes)
+        for vmid in range(1000, 1000 + guests):
+            world.vm(vmid, names[vmid % 4], SHARED.format(vmid), status="running")
+            world.add(f"vm:{vmid}", names[vmid % 4])
+            if vmid % 10 == 0:
+                world.resource_affinity(f"apart{vmid}", "negative", f"vm:{vmid},vm:{vmid + 1}")
+        seen, supposed = facts(world), Supposition(lost=("pve02",))
+        assert sum(guest.fate is Fate.RECOVERED for guest in what_if(seen, supposed).guests) == guests // 4
+        return count_operations(lambda: what_if(replace(seen), supposed))
 
-    report = what_if(seen, Supposition(lost=("pve02",)))
+    assert operations(400) <= 12 * operations(40)
 
-    assert time.process_time() - began < 2.0
-    assert sum(one.fate is Fate.RECOVERED for one in report.guests) > 300
+
+@pytest.mark.parametrize(("other_runs", "fate"), [(False, Fate.LEFT), (True, Fate.RECOVERED)])
+def test_a_stopped_guest_stays_on_a_lost_node_in_maintenance_unless_it_is_fenced(other_runs: bool, fate: Fate) -> None:
+    world = Cluster(3)
+    world.vm(100, "pve01", SHARED.format(100))
+    world.add("vm:100", "pve01", state="stopped", wanted="stopped", running=False)
+    if other_runs:
+        world.vm(101, "pve01", SHARED.format(101), status="running")
+        world.add("vm:101", "pve01")
+        world.node_affinity("home", "vm:101", "pve01", strict=1)
+    world.maintenance("pve01")
+
+    assert fates(asked(world, lost="pve01"))[100][0] is fate

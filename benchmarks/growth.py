@@ -1,0 +1,76 @@
+"""How the processor time of plans and drills grows with the number of guests."""
+
+from __future__ import annotations
+
+import gc
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+
+from benchmarks import worlds
+from benchmarks.plan import Plan
+from benchmarks.report import Findings, Row, Table, at_most, ratio
+from benchmarks.sampling import Sample
+from pvefleet.drain.drain_node import Drain
+from pvefleet.engine import planning
+from pvefleet.runbooks import drill
+
+Work = Callable[[], int]
+"""Runs once on facts that were read before, and returns the number of guests in its result."""
+
+_NODES, _SMALL, _LARGE, _LIMIT = 16, 500, 5000, 12.0
+
+
+def drain_plan(nodes: int, guests: int) -> Work:
+    """Prepare the plan of ``node.drain`` in a cluster where every guest is replicated."""
+    facts = worlds.replicated_guests(nodes, guests).facts(*Drain.reads)
+    # A copy of the facts has no cached results.
+    return lambda: len(planning.plan(Drain("pve02"), replace(facts), ()).report.guests)
+
+
+def ha_drill(nodes: int, guests: int) -> Work:
+    """Prepare ``runbook.drill`` for HA guests on shared storage."""
+    facts = worlds.shared_ha_guests(nodes, guests).facts(*drill.READS)
+    return lambda: len(drill.drill(replace(facts), "", drill.Objectives(), {}).guests)
+
+
+def replica_drill(nodes: int, guests: int) -> Work:
+    """Prepare ``runbook.drill`` for replicated guests outside HA."""
+    facts = worlds.replicated_guests(nodes, guests).facts(*drill.READS)
+    return lambda: len(drill.drill(replace(facts), "", drill.Objectives(), {}).guests)
+
+
+WORKLOADS: Mapping[str, Callable[[int, int], Work]] = {
+    "node.drain plan, replicated guests": drain_plan,
+    "runbook.drill, HA guests": ha_drill,
+    "runbook.drill, replicated guests": replica_drill,
+}
+
+
+def measure(plan: Plan) -> Findings:
+    """Run each workload in turns with 500 and with 5,000 guests."""
+    tables, goals = [], []
+    for name, prepare in WORKLOADS.items():
+        plan.report(name)
+        small, large = prepare(_NODES, _SMALL), prepare(_NODES, _LARGE)
+        rounds = [(_processor_seconds(small), _processor_seconds(large)) for _ in range(plan.rounds)]
+        few, many = (Sample(values) for values in zip(*rounds, strict=True))
+        command = f"benchmarks.growth.{prepare.__name__}"
+        rows = [Row(f"{_SMALL:,} guests", few, command), Row(f"{_LARGE:,} guests", many, command)]
+        remark = f"Processor time on {_NODES} nodes in memory, after the facts were read."
+        tables.append(Table(f"Growth: {name}", rows, base=rows[0].what, remark=remark))
+        text = f"{name}: {_LARGE:,} guests cost at most {_LIMIT:g} times as much as {_SMALL}"
+        goals.append(at_most(text, ratio(many, few), _LIMIT, " times"))
+    return Findings(tuple(tables), tuple(goals))
+
+
+def _processor_seconds(work: Work) -> float:
+    """Time one run. The garbage collector is kept away from the generated clusters, which a real run does not have."""
+    gc.collect()
+    gc.freeze()
+    try:
+        began = time.process_time()
+        work()
+        return time.process_time() - began
+    finally:
+        gc.unfreeze()
