@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_view import HaView, ha_view
@@ -21,12 +21,15 @@ from pvefleet.core.words import count, listed, size
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.ha import GUEST_BOUND_TO_ITS_NODE, NODE_TOO_SMALL
 from pvefleet.findings.kind import Named
+from pvefleet.guests.fit import Doubt, doubt_findings
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_needs import Needs, needs
+from pvefleet.guests.node_fit import can_start
 from pvefleet.guests.replication_cover import is_shared, local_disks
 from pvefleet.guests.snapshot_disks import view
-from pvefleet.ha.estimate import estimate, size_of
-from pvefleet.ha.forecast import Fate, Outcome
+from pvefleet.guests.target_node import target_node
+from pvefleet.ha.estimate import estimate, fit_of, size_of
+from pvefleet.ha.forecast import Outcome
 from pvefleet.ha.ha_conflicts import shortened
 from pvefleet.ha.ha_placement import held
 from pvefleet.ha.hardware_watchdog import watchdog_findings
@@ -59,13 +62,6 @@ class _Protected:
         bare = [] if self.copies else [f"{disk.key} is copied to no other node" for disk in self.wants.disks]
         return *self.wants.bound, *bare, *self.wants.devices
 
-    def starts(self, outcome: Outcome) -> bool:
-        """Does it run where HA puts it? A migration takes its disks along."""
-        if not outcome.runs or self.wants.devices:
-            return False
-        has_disks = not self.wants.bound and (not self.wants.disks or outcome.target in self.copies)
-        return outcome.fate is Fate.MOVES or has_disks
-
 
 def best_practices(facts: ClusterFacts, members: Membership) -> Iterator[Finding]:
     """Yield what would keep HA from its work when a node fails; nothing while it keeps no guest running.
@@ -80,6 +76,7 @@ def best_practices(facts: ClusterFacts, members: Membership) -> Iterator[Finding
         yield from _alone(facts, protected)
         yield from _storages(facts, protected)
         yield from _devices(facts, protected)
+        yield from _other_needs(facts, protected)
         for node in facts.seen:
             if node.room:
                 yield from unanswered(node, (node.room.machinery, node.room.storages, node.room.mappings))
@@ -126,7 +123,7 @@ def _room(facts: ClusterFacts, members: Membership, ha: HaView, protected: Seque
         own = sum(size_of(one.guest).memory for one in protected if one.guest.node == lost)
         if own <= min((free.get(node, 0) for node in others), default=0):
             continue  # each of the others has room for all of them
-        more = _arriving(estimate(facts, ha, lost=frozenset({lost})).outcomes, protected)
+        more = _arriving(facts, estimate(facts, ha, lost=frozenset({lost})).outcomes, protected)
         for node in sorted(others & free.keys()):
             if more[node] > free[node]:
                 failing[node].append(lost)
@@ -138,12 +135,14 @@ def _room(facts: ClusterFacts, members: Membership, ha: HaView, protected: Seque
         yield NODE_TOO_SMALL.finding(node, f"if {which} failed, {what}", fix=fix, lost=lost_ones[0])
 
 
-def _arriving(outcomes: Mapping[str, Outcome], protected: Sequence[_Protected]) -> Counter[str]:
+def _arriving(facts: ClusterFacts, outcomes: Mapping[str, Outcome], protected: Sequence[_Protected]) -> Counter[str]:
     """Return the memory that each node would have to give more than now."""
     more: Counter[str] = Counter()
     for one in protected:
         outcome = outcomes.get(one.sid)
-        if outcome and outcome.target not in ("", outcome.source) and one.starts(outcome):
+        if outcome is None or not outcome.runs or outcome.target in ("", outcome.source):
+            continue
+        if not fit_of(facts, one.guest, outcome).obstacles:
             more[outcome.target] += size_of(one.guest).memory
             if one.guest.state is GuestState.RUNNING:
                 more[outcome.source] -= size_of(one.guest).memory
@@ -251,6 +250,28 @@ def _devices(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[F
                 guests=",".join(str(one.guest.vmid) for one in users if one.others & lacking),
                 nodes="/".join(sorted(there)),
             )
+
+
+def _other_needs(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[Finding]:
+    """Yield the nodes that lack a bridge, a file, a CPU feature or the QEMU version for a guest that HA may start."""
+    nodes = {node.name: target_node(facts, node.name) for node in facts.seen if node.room and node.room.machinery.value}
+    doubts: dict[int, list[Doubt]] = defaultdict(list)
+    unfit: dict[str, dict[str, str]] = defaultdict(dict)
+    for guest in protected:
+        # Storages and devices have findings of their own, with a specific fix.
+        wants = replace(guest.wants, storages=frozenset(), devices=(), mapped=())
+        for name in sorted(guest.others & nodes.keys()):
+            fit = can_start(wants, nodes[name])
+            if fit.obstacles:
+                unfit[name][guest.sid] = fit.why
+            else:
+                doubts[guest.guest.vmid] += fit.doubts
+    fix = "Provide what is missing on {subject}, or keep the guests away from it with a strict rule: fab ha.rules"
+    for name, reasons in sorted(unfit.items()):
+        message = f"HA may start {shortened(list(reasons))} on {name}, where the start would fail"
+        evidence = [f"{sid}: {why}" for sid, why in reasons.items()]
+        yield GUEST_BOUND_TO_ITS_NODE.finding(name, message, _some(evidence), fix=fix)
+    yield from doubt_findings(doubts, report=True)
 
 
 def _users(

@@ -298,3 +298,15 @@ def test_five_thousand_guests_on_sixteen_nodes_are_judged_in_seconds() -> None:
     assert tuple(best_practices(facts, membership(facts))) == ()
 
     assert time.process_time() - began < 4.0
+
+
+def test_check_names_the_nodes_that_lack_the_hookscript_of_an_ha_guest() -> None:
+    world = cluster()
+    world.vm(200, "pve01", "hookscript: local:snippets/hook.sh\n", status="running")
+    world.add("vm:200", "pve01")
+    world["pve02"].overrides["room-files"] = (0, "executable local:snippets/hook.sh\nstorage local\n", "")
+
+    (finding,) = with_best_practices(world.facts(*SECTIONS)).findings
+
+    assert (finding.code, finding.subject) == ("HAV-W-0034", "pve03")
+    assert finding.evidence == ("vm:200: hookscript needs local:snippets/hook.sh, which does not exist on pve03",)
