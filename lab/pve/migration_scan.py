@@ -62,6 +62,7 @@ def refuse(
     """
     if kind is QEMU:
         _refuse_devices(config.options, target, running=running, mappings=mappings)
+        _refuse_clipboard(config.options, running=running)
         return
     for key, value in config.options.items():
         if re.fullmatch(r"mp\d+", key) and value.startswith("/") and "shared=1" not in value:
@@ -72,7 +73,7 @@ def refuse(
 def _refuse_devices(options: Options, target: str, *, running: bool, mappings: Path) -> None:
     devices = {key: value for key, value in options.items() if _DEVICE.fullmatch(key) and not _is_emulated(value)}
     mapped = {key: name[1] for key, value in devices.items() if (name := _MAPPING.search(value))}
-    if bound := sorted(devices.keys() - mapped.keys()):
+    if bound := sorted((devices.keys() - mapped.keys()) | (options.keys() & {"ivshmem"} if running else set())):
         raise CommandError(f"can't migrate VM which uses local devices: {', '.join(bound)}")
     there = {key: _mapping(mappings / _FILES[key.rstrip("0123456789")], name) for key, name in mapped.items()}
     if missing := [key for key in sorted(there) if f"node={target}" not in re.split(r"[,\s]", there[key])]:
@@ -80,6 +81,15 @@ def _refuse_devices(options: Options, target: str, *, running: bool, mappings: P
     fixed = [f"{key}:{mapped[key]}" for key in sorted(there) if "live-migration-capable 1" not in there[key]]
     if running and fixed:
         raise CommandError(f"can't live migrate running VM which uses following mapped devices: {', '.join(fixed)}")
+
+
+def _refuse_clipboard(options: Options, *, running: bool) -> None:
+    """Refuse a running VM with a VNC clipboard that is pinned to a machine version before 10.1."""
+    pinned = re.search(r"-(\d+)\.(\d+)", options.get("machine", ""))
+    if running and "clipboard=vnc" in options.get("vga", "") and pinned and (int(pinned[1]), int(pinned[2])) < (10, 1):
+        raise CommandError(
+            "VMs with 'clipboard' set to 'vnc' are not live migratable with QEMU/machine versions older than 10.1!"
+        )
 
 
 def _mapping(file: Path, name: str) -> str:

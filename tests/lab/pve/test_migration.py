@@ -113,6 +113,13 @@ def test_snapshots_keep_a_machine_that_runs_and_those_of_lvm_any(storages: dict[
     [
         ("usb0: spice\nserial0: socket", True, ""),
         ("usb0: host=1234:5678", False, "can't migrate VM which uses local devices: usb0"),
+        ("ivshmem: size=16", True, "can't migrate VM which uses local devices: ivshmem"),
+        ("vga: std,clipboard=vnc\nmachine: pc-q35-10.1", True, ""),
+        (
+            "vga: std,clipboard=vnc\nmachine: pc-q35-9.2",
+            True,
+            "VMs with 'clipboard' set to 'vnc' are not live migratable with QEMU/machine versions older than 10.1!",
+        ),
         ("hostpci0: mapping=gpu", False, ""),
         (
             "hostpci0: mapping=gpu",
