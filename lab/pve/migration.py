@@ -28,6 +28,8 @@ from .tasks import Task
 from .zfs.store import Store
 
 _TASKS = {"qemu": "qmigrate", "lxc": "vzmigrate"}
+_SHUTDOWN_TIMEOUT = 180
+"""Seconds that `pct migrate --restart` waits without `--timeout`. It does not read `down=`."""
 _ERRNO = 25
 """What is left in errno where a running machine is refused."""
 
@@ -53,7 +55,8 @@ def migrate(kind: Kind) -> Command:
             raise CommandError("can't migrate running container without --online or --restart")
         if guests.pid(kind, vmid) and kind is QEMU and "force" not in options:
             _refuse_elsewhere(vmid, target)
-        move = _Migration(kind, vmid, target, local_disks="with-local-disks" in options)
+        timeout = None if kind is QEMU else float(options.get("timeout", _SHUTDOWN_TIMEOUT))
+        move = _Migration(kind, vmid, target, local_disks="with-local-disks" in options, shutdown_timeout=timeout)
         return tasks.run(_TASKS[kind.name], str(vmid), move.work, tag=program(kind))
 
     return command
@@ -85,9 +88,16 @@ class _Migration:
     """One guest on its way."""
 
     def __init__(
-        self, kind: Kind, vmid: int, target: str, *, local_disks: bool, start: Callable[[], None] | None = None
+        self,
+        kind: Kind,
+        vmid: int,
+        target: str,
+        *,
+        local_disks: bool,
+        start: Callable[[], None] | None = None,
+        shutdown_timeout: float | None = None,
     ) -> None:
-        self._start = start
+        self._start, self._shutdown_timeout = start, shutdown_timeout
         self._kind, self._vmid, self._target = kind, vmid, target
         self._local_disks = local_disks
         self._remote = Remote(target)
@@ -102,6 +112,9 @@ class _Migration:
                 whole = guest_config.load(self._kind, self._vmid)
                 migration_scan.refuse(self._kind, whole, self._target, running=self._running)
                 self._connect()
+                if self._running and self._shutdown_timeout is not None:
+                    _say(f"shutdown CT {self._vmid}")
+                    guests.shut_down(self._kind, self._vmid, self._shutdown_timeout, force=False)
                 _say(f"starting migration of {self._kind.word} {self._vmid} to node '{self._target}' "
                      f"({address(self._target)})")  # fmt: skip
                 task.work()

@@ -20,6 +20,7 @@ from pvefleet.failover.from_copy import FromCopy, from_copy
 from pvefleet.failover.storage_room import free_space, tight
 from pvefleet.findings.failover import WRITES_NOBODY_ELSE_HAS
 from pvefleet.findings.jobs import LAST_COPY_WOULD_GO
+from pvefleet.guests import guest_startup
 from pvefleet.guests.copies import copy_of
 from pvefleet.guests.copy_fit import WantedCopy, overwritten, unsendable
 from pvefleet.guests.fit import Doubt, Fit, Obstacle
@@ -64,6 +65,7 @@ class Migration:
         tight: where its disks, once they are full, would not fit on the target, a clause; empty where they do.
         ha: what HA calls it, where HA is told to move it; else empty.
         unverified: a source of the target was not read. Such a plan runs only after the operator has accepted that.
+        shutdown_timeout: seconds that a running container gets to shut down.
     """
 
     vmid: int
@@ -81,6 +83,7 @@ class Migration:
     tight: str = field(default="", compare=False)
     ha: str = ""
     unverified: bool = field(default=False, compare=False)
+    shutdown_timeout: int = guest_startup.DEFAULT_SHUTDOWN_TIMEOUT
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,6 +160,7 @@ class Destination:
             elsewhere=job is None and guest.vmid in self.replicated,
             tight=tight(guest, self.storages or {}, self.free, self.to),
             unverified=unverified,
+            shutdown_timeout=guest_startup.shutdown_timeout(guest.conf),
         )
 
 
