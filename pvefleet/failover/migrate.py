@@ -31,6 +31,7 @@ from pvefleet.guests import guest_lanes, guest_marks, guest_state, last_copy
 from pvefleet.guests.copy_fit import WantedCopy, nothing_lost
 from pvefleet.guests.guest_lanes import TASK_SECONDS, Limits, PlacedGuest
 from pvefleet.guests.guest_marks import WORDS
+from pvefleet.guests.guest_startup import DEFAULT_SHUTDOWN_TIMEOUT
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.replication_view import JobPlace, replication_view
 from pvefleet.ha import move_order
@@ -230,6 +231,9 @@ class _Migrating(Procedure[Premise]):
         online = ("--online", "1", "--with-local-disks", "1") if guest.type == "qemu" else ("--restart", "1")
         if guest.type == "qemu" and guest.elsewhere:
             online = (*online, "--force", "1")
+        if guest.type == "lxc" and guest.shutdown_timeout != DEFAULT_SHUTDOWN_TIMEOUT:
+            # pct migrate does not read the container's down= option.
+            online = (*online, "--timeout", str(guest.shutdown_timeout))
         has_left = partial(takeover.taken, node=guest.source, vmids=(guest.vmid,))
         task_ended = partial(first_unmet, (has_left, partial(detached.none_left, node=guest.source, task=place.task)))
         return Step(

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from pvefleet.ha.ha_shutdown import HA_SHUTDOWN_TIMEOUT
+
 _WARNINGS = {
-    "vm": "HA forces a VM off after 60 s",
-    "ct": "a container gets 60 s and is not forced off",
+    "vm": f"HA forces a VM off after {HA_SHUTDOWN_TIMEOUT} s",
+    "ct": f"a container gets {HA_SHUTDOWN_TIMEOUT} s and is not forced off",
 }
 
 

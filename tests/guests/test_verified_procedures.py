@@ -107,6 +107,14 @@ def test_a_single_migration_has_no_separate_verification_step(tmp_path: Path) ->
     assert [step.id for step in plan(drain_stage.cluster(tmp_path), Migrate("pve01", "100")).steps] == ["move/100"]
 
 
+def test_a_restart_migration_gives_a_container_its_down_time(tmp_path: Path) -> None:
+    stage = drain_stage.cluster(tmp_path)
+    stage.cluster.shared.confs["pve02", "lxc", 102] += "startup: order=1,down=600\n"
+
+    assert run(stage.process("one"), Migrate("pve01", "102")).state is RunState.DONE
+    assert ("pve02", "pct migrate 102 pve01 --restart 1 --timeout 600") in stage.asked
+
+
 def test_a_failover_notices_a_dead_container_although_its_last_start_step_is_skipped(tmp_path: Path) -> None:
     world = FailoverWorld()
     world.guest(100, {"pve03": 120})
