@@ -33,7 +33,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.failover.migrate import row_of
 from pvefleet.findings.removal import LEAVING_NODE_HAS_GUESTS
-from pvefleet.guests import last_copy
+from pvefleet.guests import guest_state, last_copy
 from pvefleet.joining import removal_findings
 from pvefleet.joining.delnode import Leaving, delnode_step
 from pvefleet.joining.leaving_guests import EVERYBODY, Jobs, emptying, end_maintenance, jobs_back
@@ -277,7 +277,11 @@ class RemoveNode(Procedure[Premise]):
         steps.append(self._tidy(premise.leaving))
         first, rests = premise.leaving[0], premise.rests
         before = emptying(first, premise.emptied, premise.jobs, rests=rests) if premise.emptied else ()
-        yield Lane((*before, *(self._without_device(steps, premise) if premise.device else steps)))
+        # The guests are verified while the node can still take them back, and again once the cluster has lost it.
+        promises = premise.emptied.promises if premise.emptied else ()
+        before = (*before, *guest_state.verification_step(promises, id=f"verify/{first.node}"))
+        removing = self._without_device(steps, premise) if premise.device else steps
+        yield Lane((*before, *removing, *guest_state.verification_step(promises)))
 
     def _without_device(self, steps: list[Step], premise: Premise) -> tuple[Step, ...]:
         """Return *steps* with the QDevice taken out: while all are online, or else once those who are not have left.

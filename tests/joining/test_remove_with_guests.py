@@ -83,7 +83,7 @@ def test_all_guests_leave_even_those_that_are_off_and_the_node_is_removed(tmp_pa
     assert not stage.manager["node_request"], "HA does not wait for a node that is gone"
     assert jobs(stage) == {}, "nobody replicates to it"
     order = [one.id for one in report.steps]
-    assert order[-4:] == ["off/pve02", "service/pve02", "delnode/pve02", "tidy"]
+    assert order[-6:] == ["verify/pve02", "off/pve02", "service/pve02", "delnode/pve02", "tidy", "verify"]
 
 
 def test_one_that_cannot_leave_keeps_the_node_and_everybody_there(tmp_path: Path) -> None:
