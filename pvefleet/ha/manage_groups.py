@@ -82,6 +82,9 @@ class _ManageGroup(Procedure[Premise]):
             steps.append(
                 guest_steps.change(premise.guests, through=premise.through, id=f"members/{self.group}", title=title)
             )
+        if len(steps) == 1:
+            # A single step that fails leaves nothing half done, so the run releases its lease.
+            steps = [replace(steps[0], atomic=True)]
         if steps:
             yield Lane(tuple(steps if premise.after else reversed(steps)))
 

@@ -1,0 +1,21 @@
+"""A failed change of an HA group that leaves nothing half done does not block the cluster."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from pvefleet.cluster.run import RunState
+from pvefleet.engine import copies, runs
+from tests.ha.test_manage_groups import change, old_cluster
+from tests.ha.test_manage_rules import RUN, planned
+
+
+def test_a_failed_one_step_group_change_releases_its_lease(tmp_path: Path) -> None:
+    stage = old_cluster(tmp_path)
+    (stage.root / "shims" / "ha-manager").write_text("#!/bin/sh\necho 'update group failed' >&2; exit 255\n")
+    process = stage.process("change")
+
+    report = runs.start(planned(process, change("old", prefer="pve01,pve02")), process.site(), RUN)
+
+    assert report.state is not RunState.DONE
+    assert not copies.look(stage.process("look").site()).leases
