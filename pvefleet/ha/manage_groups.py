@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
 from pvefleet.cluster.ha_view import HaView, ha_view
@@ -15,7 +15,8 @@ from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.ha import HA_GUEST_IN_ERROR, RULE_LOSES_GUEST
-from pvefleet.ha import estimate, guest_steps, rule_steps
+from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.ha import estimate, guest_steps, rule_moves, rule_steps
 from pvefleet.ha.guest_steps import HaGuest, HaSettings, settings_of
 from pvefleet.ha.manage_rules import READS
 from pvefleet.ha.rule_settings import RuleSettings, groups, require_groups, with_group
@@ -30,12 +31,14 @@ class Premise:
         through: the node whose ``ha-manager`` is asked.
         before, after: the group as it is, and as it is to be; None: there is none.
         guests: those that come to it or leave it.
+        promises: the final state of the guests that HA moves because of the change.
     """
 
     through: str
     before: RuleSettings | None
     after: RuleSettings | None
     guests: tuple[HaGuest, ...]
+    promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +72,7 @@ class _ManageGroup(Procedure[Premise]):
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return the group as it is and is to be, and the guests for which that changes something."""
-        return self._change(facts)[1]
+        return replace(self._change(facts)[1], promises=rule_moves.promises_of(facts, self.guest_moves(facts)))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a step for the group and one for its guests, who cannot be in one that is not there."""
@@ -86,7 +89,7 @@ class _ManageGroup(Procedure[Premise]):
             # A single step that fails leaves nothing half done, so the run releases its lease.
             steps = [replace(steps[0], atomic=True)]
         if steps:
-            yield Lane(tuple(steps if premise.after else reversed(steps)))
+            yield Lane(rule_moves.verified(steps if premise.after else steps[::-1], premise.promises))
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return the guests that HA would move because of it."""

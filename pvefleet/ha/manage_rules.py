@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import ClassVar
 
 from pvefleet.cluster.ha_view import HaView, ha_view
@@ -15,7 +15,8 @@ from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.ha import NODES_ALIKE, RULE_WITHOUT_NODE, RULE_WOULD_BE_DROPPED
-from pvefleet.ha import estimate, rule_steps
+from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.ha import estimate, rule_moves, rule_steps
 from pvefleet.ha.guest_steps import writer
 from pvefleet.ha.ha_conflicts import shortened
 from pvefleet.ha.ha_placement import followed, judge
@@ -37,12 +38,14 @@ class Premise:
         through: the node whose ``ha-manager`` is asked.
         before, after: the rule as it is, and as it is to be; None: there is none.
         strange: guests in it that are not under HA.
+        promises: the final state of the guests that HA moves because of the change.
     """
 
     through: str
     before: RuleSettings | None
     after: RuleSettings | None
     strange: tuple[str, ...] = ()
+    promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +77,9 @@ class _ManageRule(Procedure[Premise]):
         """Return the rule as it is, and as it is to be."""
         ha, before, after = self._change(facts)
         strange = tuple(sid for sid in (before.guests if before else ()) if sid not in (ha.resources or {}))
-        return Premise(writer(facts, ha), before, after, strange)
+        return Premise(
+            writer(facts, ha), before, after, strange, rule_moves.promises_of(facts, self.guest_moves(facts))
+        )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield the one step; none where the rule is so already."""
@@ -87,7 +92,7 @@ class _ManageRule(Procedure[Premise]):
                 strange=premise.strange,
                 atomic=True,
             )
-            yield Lane((step,))
+            yield Lane(rule_moves.verified((step,), premise.promises))
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return the guests that HA would move because of it."""

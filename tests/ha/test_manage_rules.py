@@ -104,7 +104,10 @@ def test_the_guests_that_ha_moves_for_it_are_shown_before(tmp_path: Path) -> Non
     # The manager decides about 101 while 100 is on its way, and still counts where it was.
     moves = [(one.guest, one.source, one.target) for one in plan.guests]
     assert moves == [(100, "pve01", "pve03"), (101, "pve01", "pve02")]
-    assert [one.title for one in plan.steps] == ["make rule db-apart: keep vm:100, vm:101 apart"]
+    assert [one.title for one in plan.steps] == [
+        "make rule db-apart: keep vm:100, vm:101 apart",
+        "verify that 2 guests are running",
+    ]
 
 
 def test_an_order_of_nodes_is_given_up_where_a_rule_among_guests_forbids_it(tmp_path: Path) -> None:

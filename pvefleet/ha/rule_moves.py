@@ -1,0 +1,31 @@
+"""Verify the guests that HA moves after a change of its rules or groups."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from pvefleet.cluster.run import GuestMove
+from pvefleet.engine.procedure import Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.guests.guest_inventory import guest_inventory
+from pvefleet.guests.guest_state import GuestPromise, verification_step
+
+_CRM_REACTS = 15.0
+"""Seconds until the CRM has ordered the first moves. It reads its configuration once in each round of 10 s."""
+
+
+def promises_of(facts: ClusterFacts, moves: Sequence[GuestMove]) -> tuple[GuestPromise, ...]:
+    """Promise that the guests which the plan moves are running afterwards. HA chooses the node."""
+    moving = {move.guest for move in moves if move.target and move.starts}
+    guests = guest_inventory(facts).guests
+    return tuple(GuestPromise(guest.vmid, guest.type, running=True) for guest in guests if guest.vmid in moving)
+
+
+def verified(steps: Sequence[Step], promises: Sequence[GuestPromise]) -> tuple[Step, ...]:
+    """Return *steps* and the verification. Without a pause it would pass before HA has touched any guest."""
+    if not promises:
+        return tuple(steps)
+    *before, last = steps
+    paused = replace(last, hold=_CRM_REACTS, within=last.within + _CRM_REACTS)
+    return (*before, paused, *verification_step(promises))
