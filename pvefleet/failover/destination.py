@@ -121,10 +121,6 @@ class Destination:
         """
         return Fit.of(_reasons(self, guest, self.jobs.get(guest.vmid), by_ha=by_ha, live=live))
 
-    def hindrance(self, guest: Guest, *, by_ha: bool = False, live: bool = True) -> str:
-        """Return the first obstacle or doubt of :meth:`fit`; empty if the guest is known to fit."""
-        return self.fit(guest, by_ha=by_ha, live=live).why
-
     def take(self, guest: Guest) -> None:
         """Count in a guest that nothing hinders: less is left for the next."""
         assert self.place is not None

@@ -10,10 +10,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.checks import sid
 from pvefleet.failover.decision import NotMoved
-from pvefleet.failover.destination import Destination
-from pvefleet.failover.destination import Migration as Migration
-from pvefleet.failover.destination import MigrationMode as MigrationMode
-from pvefleet.failover.destination import destination as destination
+from pvefleet.failover.destination import Destination, Migration, MigrationMode, destination
 from pvefleet.failover.from_copy import FromCopy
 from pvefleet.failover.takeover import takers
 from pvefleet.guests.fit import Doubt, Fit, doubt_findings

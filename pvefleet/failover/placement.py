@@ -26,7 +26,7 @@ from pvefleet.guests.copies import NONE, Copy, copy_of, stale
 from pvefleet.guests.fit import Doubt, Fit, Need
 from pvefleet.guests.guest_needs import FREED_BY_DEATH, Needs
 from pvefleet.guests.node_fit import can_start
-from pvefleet.guests.target_node import TargetNode as TargetNode
+from pvefleet.guests.target_node import TargetNode
 
 _MUCH_OLDER = 900
 """So many seconds lie between two runs of a replication job that says nothing else: no copy is older by chance."""
