@@ -54,12 +54,19 @@ def read_once(path: Path) -> str:
     for _ in range(_TRIES):
         descriptor = os.open(path, os.O_RDONLY)
         try:
-            text = os.read(descriptor, 1 << 24).decode()
+            text = _decoded(os.read(descriptor, 1 << 24))
         finally:
             os.close(descriptor)
         if path.name not in _GENERATED or text.endswith(_END):
             break
     return text
+
+
+def _decoded(data: bytes) -> str:
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        return data.decode("latin-1")
 
 
 def require() -> None:
@@ -95,7 +102,7 @@ def require_quorum() -> None:
         raise CommandError(NO_QUORUM)
 
 
-def write(path: Path, text: str) -> None:
+def write(path: Path, text: str, encoding: str = "utf-8") -> None:
     """Replace a file through a temporary one beside it, as PVE does.
 
     Raises:
@@ -105,7 +112,7 @@ def write(path: Path, text: str) -> None:
     try:
         # at the first boot of a node `updatecerts` may still be on its way
         path.parent.mkdir(parents=True, exist_ok=True)
-        temporary.write_text(text)
+        temporary.write_text(text, encoding=encoding)
         temporary.rename(path)
     except OSError as error:
         action = "open" if error.filename == str(temporary) and error.filename2 is None else "rename"

@@ -25,6 +25,12 @@ LOCK_TRIES = 10
 RULE_FLAGS = ("disable",)
 
 
+def _encoding(name: str, text: str) -> str:
+    """Perl writes these two files without an encoding: as Latin-1, unless a character is above U+00FF."""
+    unencoded = name in ("ha/resources.cfg", "ha/groups.cfg")
+    return "latin-1" if unencoded and max(text, default="") <= "\xff" else "utf-8"
+
+
 class Files:
     """HA's files below `root`; a file that is not there reads as an empty one."""
 
@@ -54,11 +60,12 @@ class Files:
 
     def digest(self, name: str) -> str:
         """What `--digest` is compared with."""
-        return hashlib.sha1(self.text(name).encode(), usedforsecurity=False).hexdigest()
+        text = self.text(name)
+        return hashlib.sha1(text.encode(_encoding(name, text)), usedforsecurity=False).hexdigest()
 
     def write(self, name: str, text: str) -> None:
         """Replace a file; CommandError when that is not possible."""
-        cfs.write(self.root / name, text)
+        cfs.write(self.root / name, text, _encoding(name, text))
 
     def write_resources(self, resources: Mapping[str, Mapping[str, str]]) -> None:
         """Write resources.cfg."""

@@ -1,0 +1,80 @@
+"""Drains on the lab with an HA guest that is slow to shut down, or that starts on no other node."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from lab.client import Lab
+from tests.support.changing import Changing
+from tests.support.corosync_lab import eventually, sh
+from tests.support.labs import replace_later
+from tests.system.conftest import Operator
+from tests.system.test_drain_faults import SPARE
+from tests.system.test_ha import RESOURCES, Ha, ha, is_well, lab_cluster, read
+from tests.system.test_maintenance import SETTLES, running
+
+__all__ = ["ha", "lab_cluster"]
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
+
+KILLED = "grep -r 'terminating now' /var/log/pve/tasks"
+
+
+def run_all(lab: Lab, *commands: str) -> None:
+    for command in commands:
+        code, output = sh(lab, SPARE, command)
+        assert code == 0, (command, output)
+
+
+def test_stop_rest_honours_down_and_never_kills_an_ha_vm(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
+    replace_later()
+    run_all(
+        lab,
+        """echo '{"qmshutdown": 65}' >/etc/pvelab/durations.json""",
+        "qm set 101 --hostpci0 0000:01:00.0 --startup down=3",
+        "qm start 101",
+        "ha-manager add vm:101 --state started",
+    )
+    ha.until(is_well)
+
+    failed = operator.fab("node.drain", SPARE, "--stop-rest", "--yes", PVEFLEET_STATE=str(tmp_path / "one"))
+
+    assert failed.exit == 21, failed.out
+    assert "got timeout" in failed.out
+    assert failed.out.splitlines()[-1] == f"next: fab node.undrain {SPARE}"
+    assert (running(lab)[101], "ignored" in read(lab, RESOURCES)) == (SPARE, False)
+
+    run_all(lab, "qm set 101 --startup down=90")
+    ha.until(is_well)
+    operator.change(tmp_path / "two", "node.drain", SPARE, "--stop-rest")
+
+    assert 101 not in running(lab)
+    assert sh(lab, SPARE, KILLED)[0] == 1
+    operator.change(tmp_path / "three", "node.undrain", SPARE)
+    assert running(lab)[101] == SPARE
+
+
+def test_a_drain_fails_when_an_ha_container_ends_in_error(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
+    replace_later()
+    run_all(
+        lab,
+        "mkdir -p /var/lib/vz/snippets && touch /var/lib/vz/snippets/hook",
+        "pct create 130 local:vztmpl/debian.tar.zst --rootfs local-zfs:1 --hookscript local:snippets/hook",
+        "ha-manager add ct:130 --state started",
+    )
+    assert eventually(lambda: 130 in running(lab), SETTLES)
+    ha.until(is_well)
+    # The plan sees the script on every node, but it is gone by the time HA starts the container.
+    for node in ("pve01", "pve03"):
+        assert sh(lab, node, "mkdir -p /var/lib/vz/snippets && touch /var/lib/vz/snippets/hook")[0] == 0
+    drain = Changing(operator.hosts, tmp_path, "node.drain", SPARE, "--yes")
+    drain.until("maintenance/", "intent")
+    for node in ("pve01", "pve03"):
+        sh(lab, node, "rm /var/lib/vz/snippets/hook")
+
+    code, lines, errors = drain.end()
+
+    assert code == 21, (lines[-1:], errors)
+    assert "fab ha.recover 130" in str(lines[-1])
