@@ -140,7 +140,7 @@ def recovery(emptied: Iterable[Emptied], acted: Collection[str]) -> tuple[tuple[
         if stopped:
             command = f"fab node.undrain {premise.node}"
             notes.append(
-                f"this run has shut down, or begun to shut down, {', '.join(stopped)} on {premise.node}. "
+                f"this run has shut down, or tried to shut down, {', '.join(stopped)} on {premise.node}. "
                 f"Once the run is closed, {command} starts stopped guests and restores their HA state."
             )
     return tuple(notes), command
@@ -189,5 +189,5 @@ def _runs(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
     seen = next((member for member in facts.seen if member.name == node), None)
     found = seen.guest_processes.value if seen and seen.guest_processes else None
     if found is None:
-        return unmet(f"what runs on {node} was not seen")
+        return unmet(f"the running guests of {node} could not be read")
     return MET if vmid in found.vms | found.containers else unmet(f"guest {vmid} does not run yet")

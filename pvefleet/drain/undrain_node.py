@@ -43,8 +43,8 @@ class Returned:
     """What comes back to a node. For *migrations* and *going* see :class:`Emptied`.
 
     Attributes:
-        rests: is it in maintenance?
-        noout: the nodes through which Ceph's ``noout`` is taken back, where a change of ours has left it.
+        rests: the node is in maintenance.
+        noout: the nodes through which Ceph's ``noout`` is unset, if an earlier run has left it set.
         by_ha: the guests that HA brings back by itself, each with the node that it is on.
         ordered: the migrations of HA guests that HA does not bring back by itself.
         blocked: the guests that should return but cannot, each with the reason.

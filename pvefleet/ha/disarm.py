@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
 from pvefleet.cluster.ha_view import HaView, ha_view
@@ -17,8 +17,12 @@ from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.evidence.checks import sentence
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
+from pvefleet.guests import guest_state
+from pvefleet.guests.guest_inventory import guest_inventory
+from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.ha import disarmed_ha, kept_states, stopped_ha
-from pvefleet.ha.guest_steps import writer
+from pvefleet.ha.forced_stop import shutdown_warning
+from pvefleet.ha.guest_steps import IGNORED, STARTED, settings_of, writer
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +35,7 @@ class Premise:
         frozen: guests of nodes that are away: HA recovers none of them once it is armed.
         services: the nodes in the order in which their HA services are stopped, where that is how it is disarmed.
         waiting: orders that the manager takes up once it is back.
+        promises: the guests that HA starts or stops once it is armed.
     """
 
     through: str
@@ -39,6 +44,7 @@ class Premise:
     frozen: tuple[str, ...] = ()
     services: tuple[str, ...] = ()
     waiting: tuple[str, ...] = ()
+    promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +125,7 @@ class ArmHa(_SwitchHa):
     """
 
     name: ClassVar[str] = "ha.arm"
-    reads: ClassVar[frozenset[Section]] = _SwitchHa.reads | {Section.EVIDENCE}
+    reads: ClassVar[frozenset[Section]] = _SwitchHa.reads | guest_state.READS | {Section.EVIDENCE}
 
     off: tuple[tuple[str, str], ...] = ()
 
@@ -131,7 +137,13 @@ class ArmHa(_SwitchHa):
     def summary_of(self, premise: Premise) -> str:
         """Return the same, and what HA does at once."""
         orders = f", which then carries out what waits: {', '.join(premise.waiting)}" if premise.waiting else ""
-        return f"{self.summary}{orders}"
+        stopped = [promise for promise in premise.promises if not promise.running]
+        if not stopped:
+            return f"{self.summary}{orders}"
+        labels = named([promise.label for promise in stopped], "guest")
+        return (
+            f"{self.summary}{orders}; HA shuts down {labels} ({shutdown_warning([promise.sid for promise in stopped])})"
+        )
 
     @property
     def idle(self) -> str:
@@ -152,6 +164,7 @@ class ArmHa(_SwitchHa):
             frozen=disarmed_ha.left_frozen(facts, view),
             services=services,
             waiting=orders.lines if orders else (),
+            promises=tuple(_pending_changes(facts, view)),
         )
 
     @property
@@ -173,11 +186,21 @@ class ArmHa(_SwitchHa):
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the one step; none where HA is armed."""
+        """Yield the step that arms HA and the verification of its guests; nothing if HA is armed."""
         if premise.disarmed:
             # Nobody waits for a node that is away: whoever arms HA wants to know now.
             step = disarmed_ha.arm_step(premise.through, starts=premise.services)
-            yield Lane((replace(step, patience=0.0, atomic=True),))
+            yield Lane((replace(step, patience=0.0, atomic=True), *guest_state.verification_step(premise.promises)))
+
+
+def _pending_changes(facts: ClusterFacts, view: HaView) -> Iterator[GuestPromise]:
+    """Yield the requested state of each HA guest that is known to be in the other state. HA leaves errors alone."""
+    for present in guest_state.unchanged(guest_inventory(facts).guests):
+        resource, service = (view.resources or {}).get(present.sid), view.services.get(present.sid)
+        if resource is None or resource.state == IGNORED or (service and service.state == "error"):
+            continue
+        if (settings_of(resource).state == STARTED) != present.running:
+            yield replace(present, running=not present.running)
 
 
 def _view(facts: ClusterFacts) -> HaView:

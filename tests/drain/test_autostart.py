@@ -9,11 +9,12 @@ import pytest
 from pvefleet.cluster.run import RunState
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.engine import runs
+from pvefleet.ha.disarm import ArmHa
 from tests.drain.test_drain import plan, run, running
 from tests.drain.test_guests_verified import failures
 from tests.drain.test_shutdown_cluster import HOME, SHUTDOWN, back
 from tests.support.drain_stage import CONF
-from tests.support.site_stage import SiteStage, site
+from tests.support.site_stage import SiteStage, site, site_back
 from tests.support.takeover import take_up
 
 
@@ -70,3 +71,21 @@ def test_undoing_a_shutdown_fails_if_a_guest_does_not_start(tmp_path: Path) -> N
     assert "CT 102" in failures(report)
     stage.pass_time(30)
     assert "disarm" not in stage.manager
+
+
+@pytest.mark.parametrize("starts", [True, False])
+def test_arming_ha_verifies_the_guests_that_ha_has_to_start(tmp_path: Path, starts: bool) -> None:
+    stage = site_back(tmp_path)
+    stage.fails(*(() if starts else (103,)))
+
+    report = run(stage, ArmHa())
+
+    assert (report.exit_code == 0, 103 in running(stage), "VM 103" in failures(report)) == (starts, starts, not starts)
+
+
+def test_the_plan_to_arm_ha_names_a_running_vm_that_ha_will_force_off(tmp_path: Path) -> None:
+    stage = with_stopped_ha_vm(tmp_path, "disabled")
+    stage.disarm("ignore")
+    stage.run_guest("pve03", 105)
+
+    assert plan(stage, ArmHa()).summary == "arm HA; HA shuts down VM 105 (HA forces a VM off after 60 s)"
