@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import TypedDict
 
 from pvefleet.cluster.membership import conf_of_record, membership
+from pvefleet.cluster.overload import adjust_for_overload
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -36,7 +37,7 @@ def common(
         read: how many nodes said what the report is about; None: all that answered.
         unclear: was output not understood, though no finding says so?
     """
-    found = by_severity(_not_kept_once((*_not_recorded(facts), *findings)))
+    found = by_severity(_not_kept_once((*_not_recorded(facts), *adjust_for_overload(facts, findings))))
     read = len(facts.seen) if read is None else read
     return {
         "cluster": cluster_name(facts),

@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 from pvefleet.core.errors import NodeError, OutcomeUnknown, Refused, Unreachable, UnreachableReason, UsageError
-from pvefleet.core.inventory import ClusterEntry, Endpoint, GatewayEntry, Inventory, NodeEntry, meant
+from pvefleet.core.inventory import SLOW_NODE_SECONDS, ClusterEntry, Endpoint, GatewayEntry, Inventory, NodeEntry, meant
 from pvefleet.core.node import Node, close_all
 from pvefleet.core.node_name import same_host
 from pvefleet.facts.cluster import read_node
@@ -168,7 +168,7 @@ class Logins:
         peers = tuple(one for one in self.inventory.nodes if one.cluster == entry.cluster)
         (node,) = ssh_nodes((entry,), inventory, passphrase=self.fleet.passphrase, peers=peers, known=self._known)
         try:
-            (outcome,) = self.fleet.fan_out(self._read, nodes=(node,), seconds=QUESTION.seconds)
+            (outcome,) = self.fleet.fan_out(self._read, nodes=(node,), seconds=QUESTION.max_seconds(SLOW_NODE_SECONDS))
         finally:
             node.close()
         if outcome.value is not None:
@@ -263,7 +263,7 @@ class Logins:
             known=self._known,
         )
         try:
-            outcomes = self.fleet.fan_out(self._read, nodes=nodes, seconds=QUESTION.seconds)
+            outcomes = self.fleet.fan_out(self._read, nodes=nodes, seconds=QUESTION.max_seconds(SLOW_NODE_SECONDS))
         finally:
             close_all(nodes)
         made = []
