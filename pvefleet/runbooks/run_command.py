@@ -36,7 +36,7 @@ def run(
     fleet: Fleet, commands: OwnCommands, name: str, *, settings: Sequence[str], language: str, options: ChangeOptions
 ) -> RunReport | RunbookReport:
     """Fill a runbook in, show it, ask, and follow it as far as it goes; with ``--plan`` return it as it is shown."""
-    look = looked_at(fleet, name, settings, language)
+    look = replace(looked_at(fleet, name, settings, language), accept=options.accept)
     report = begin(fleet, commands, look, options)
     if isinstance(report, RunbookReport):
         # If *name* is a path, the bare name may select another runbook.
@@ -56,7 +56,7 @@ def begin(fleet: Fleet, commands: OwnCommands, look: Look, options: ChangeOption
     gate = [one for step in first if not (step.when or step.follows) for one in step.before]
     if own:
         # A test runs as root. The tests in a user's file run only after the operator has seen and accepted them.
-        report = replace(report, file=look.runbook.file, notes=(*report.notes, *([_GATE_NOT_TESTED] if gate else [])))
+        report = replace(report, notes=(*report.notes, *([_GATE_NOT_TESTED] if gate else [])))
     elif not report.refusal and (unmet := first_unmet(site, gate)):
         report = replace(report, refusal=unmet.why)
     report = replace(report, exit_code=ExitCode.REFUSED if report.refusal else ExitCode.OK)

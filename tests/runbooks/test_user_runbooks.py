@@ -18,13 +18,13 @@ from pvefleet.core.node import CommandResult
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks import library_command, run_command
-from pvefleet.runbooks.command import list_runbooks
+from pvefleet.runbooks.command import list_runbooks, show
 from tests.support.fleets import Wired, fleet_of
 from tests.support.presented import present
 from tests.support.runbooks import FRONT, with_a_dead_node
 
 RUNBOOK = FRONT.format("") + (
-    "## Look\n- before: the marker exists: `pve01# touch /root/MARK`\n- after: it is done: `pve03# test -e /root/DONE`\n"
+    "## Look\n- before: the file exists: `pve01# touch /root/MARK`\n- after: it is done: `pve03# test -e /root/DONE`\n"
     "```console\npve01# touch /root/DONE\n```\n"
 )
 
@@ -78,6 +78,12 @@ def test_plan_shows_the_path_and_every_command_and_runs_nothing(site: Site) -> N
     assert "were not tested" in out.getvalue()
 
 
+def test_show_prints_the_path_and_every_command(site: Site) -> None:
+    present(show(site.fleet, "lost-node", settings=(), language="en"), as_json=False, out=(out := io.StringIO()))
+
+    assert_shows_everything(out.getvalue(), site)
+
+
 def test_plan_of_a_path_advises_the_same_path(site: Site) -> None:
     assert site.run(str(site.file), plan=True).next_command == f"fab runbook.run {site.file}"
 
@@ -92,7 +98,7 @@ def test_no_test_runs_without_consent(site: Site, as_json: bool, capsys: pytest.
 
 
 def test_the_first_condition_still_refuses_the_run_after_consent(site: Site) -> None:
-    with pytest.raises(Refused, match="the marker exists"):
+    with pytest.raises(Refused, match="the file exists"):
         site.run(yes=True)
 
     assert len(site.tests) == 1
