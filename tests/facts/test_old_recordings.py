@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -60,6 +61,24 @@ def test_a_report_replays_a_recording_that_has_only_the_base_section(command: st
     assert "OUT-W-0003" in [finding.code for finding in report.findings]
     assert report.exit_code >= ExitCode.WARNING
     assert all(printed(report))
+
+
+def test_check_replays_a_recording_that_lacks_any_one_source(tmp_path: Path) -> None:
+    recording.save(Cluster(1).look(*Section), tmp_path / "old")
+    frame_file = tmp_path / "old/look.json"
+    frame = json.loads(frame_file.read_text())
+    exits = frame["nodes"][0]["exits"]
+    complete = {finding.code for finding in checked(replay(tmp_path / "old"))[1].findings}
+
+    added = {}
+    for source in exits:
+        frame["nodes"][0]["exits"] = {name: status for name, status in exits.items() if name != source}
+        frame_file.write_text(json.dumps(frame))
+        added[source] = {finding.code for finding in checked(replay(tmp_path / "old"))[1].findings} - complete
+
+    assert added["members"] == {"OUT-W-0003"}
+    unknown = {"OUT-W-0003", "REP-W-0022"}
+    assert {source: codes for source, codes in added.items() if codes - unknown} == {}
 
 
 def test_status_can_be_recorded_when_it_reads_the_guest_configurations_as_well(tmp_path: Path) -> None:
