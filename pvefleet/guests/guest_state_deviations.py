@@ -90,7 +90,7 @@ class _FinishedTask:
 
 
 def deviations(facts: ClusterFacts, promises: Iterable[GuestPromise]) -> tuple[Deviation, ...]:
-    """Return a deviation for each promise that is not seen to hold."""
+    """Return a deviation for each promise that does not hold or cannot be verified."""
     observer = _Observer(facts)
     return tuple(deviation for promise in promises if (deviation := observer.deviation(promise)))
 

@@ -37,7 +37,7 @@ def _of_error(one: Stranded) -> Iterator[Way]:
         yield _way(one, KEEP, does, "nothing; for half a minute nobody would recover it")
         if not one.astray:
             warning = shutdown_warning((one.sid,))
-            does = "have HA shut it down and start it anew"
+            does = "have HA shut it down and start it again"
             yield _way(one, RESTART, does, f"{warning}; it is down for a minute or more")
             does = "have HA shut it down, to mend it"
             yield _way(one, STOP, does, f"{warning}; it is down until fab ha.set {vmid} --state started")
