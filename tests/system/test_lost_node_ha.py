@@ -11,6 +11,7 @@ from tests.support.rehearsing import rehearsal
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 
+FIRST_RUN = "until pvesr run --id 103-0; do sleep 1; done"
 RECOVERED = "until ha-manager status | grep -q 'vm:103 (pve02, started'; do sleep 2; done"
 
 
@@ -18,7 +19,7 @@ def test_data_written_before_the_failure_survives_the_failback(tmp_path: Path) -
     with rehearsal("lost-node", tmp_path) as rehearsed:
         lab = rehearsed.lab
         # The sample's rule prefers pve01 for VM 103. The schedule keeps the write from being replicated.
-        shell(lab, "pve01", "pvesr update 103-0 --schedule yearly")
+        shell(lab, "pve01", "pvesr create-local-job 103-0 pve02 --schedule yearly && " + FIRST_RUN)
         shell(lab, "pve01", "echo UNREPLICATED >/dev/zvol/rpool/data/vm-103-disk-0")
         state = rehearsed.break_it()
         assert "node=pve01" in state.settings
