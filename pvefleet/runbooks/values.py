@@ -247,8 +247,9 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
         value = found[guest.vmid]
         likely = [job.target for job in value.jobs if job.enabled] if value.datasets else value.node.others
         usable = (node.name for node in likely if node.name in uncertain and (value.datasets or node.name in failed))
-        return "" if value.ha else next(usable, "")
+        return "" if value.ha or guest.vmid not in movable else next(usable, "")
 
+    movable: set[int] = set()
     failed = {node for node, _ in placement_failures(facts)}
     uncertain = failed | {name for name in pools_unread(facts) if name in nodes and nodes[name].answers}
 
@@ -285,6 +286,8 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
             wants = needs(guest.vmid, guest.type, conf, storages)
             value.onboot, value.datasets = wants.onboot, tuple(disk.dataset for disk in wants.disks)
             value.stopped |= wants.template
+            if not wants.bound:
+                movable.add(guest.vmid)
             value.half_snapshots = tuple(one.name for one in conf.snapshots if one.snapstate)
             named = (text.partition(":")[0] for _, text in conf.options if "media=cdrom" not in text)
             value.storage = next((name for name in named if name in storages), "")

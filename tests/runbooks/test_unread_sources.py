@@ -66,6 +66,19 @@ def test_an_accepted_timeout_keeps_the_failover_step_and_is_stated(source: str) 
     assert report.next_command.endswith("--accept RBK-W-0001=overloaded")
 
 
+def test_an_accepted_timeout_does_not_move_a_guest_whose_disk_cannot_be_elsewhere() -> None:
+    world = with_a_dead_node()
+    world.vm(210, "pve02", "scsi0: local-lvm:vm-210-disk-0,size=4G\n")
+    world.vm(211, "pve02", "scsi0: nas:211/vm-211-disk-0.raw,size=4G\n")
+    for node in world.nodes.values():
+        node.overrides["room-storages"] = (124, "", "")
+
+    report = show(fleet_of(world), "lost-node", settings=NODE, language="en", accept=["RBK-W-0001=overloaded"])
+
+    failover = repr(report.runbook.steps[2].native)
+    assert ("210.conf" in failover, "211.conf" in failover) == (False, True)
+
+
 def test_a_source_that_protects_data_cannot_be_accepted() -> None:
     fleet = fleet_of(timing_out("replication-cfg"))
 

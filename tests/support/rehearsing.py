@@ -15,7 +15,7 @@ from lab.launch import free_block
 from lab.spec import LabSpec
 from pvefleet.app.own_commands import OwnCommands
 from pvefleet.fleet.environment import Environment
-from pvefleet.runbooks.command import list_runbooks, looked_at, paper
+from pvefleet.runbooks.command import IncompleteRunbook, list_runbooks, looked_at, paper
 from pvefleet.runbooks.lab_command import RehearsalLab, lab_in
 from pvefleet.runbooks.paper_view import paper as printed
 from pvefleet.runbooks.rehearse_command import Broken, broken, faults, is_new, rehearse_on
@@ -84,10 +84,14 @@ class Rehearsal:
             with self.ours.fleet() as fleet:
                 look = looked_at(fleet, self.name, given, "en")
                 settings = [f"{one.name}={one.value}" for one in look.resolved(rehearsing=True).settings if one.value]
-                report = paper(fleet, self.name, settings=settings, language="en")
-            if not look.notes and not report.notes:
+                try:
+                    report = paper(fleet, self.name, settings=settings, language="en")
+                except IncompleteRunbook as error:
+                    unread = [error.message]
+                    continue
+            if not (unread := [*look.notes, *report.notes]):
                 return report
-        raise AssertionError((*look.notes, *report.notes))
+        raise AssertionError(unread)
 
 
 @contextmanager
