@@ -144,7 +144,10 @@ class MoveOrder:
             patience=_PATIENCE,
             act=(ha_orders.move(premise.through, self.verb, premise.sid, pve_name),),
             done=(partial(_has_moved, promise=promises[0]),),
-            settled=(partial(guest_state.guests_as_promised, promises=promises),),
+            settled=(
+                partial(guest_state.guests_as_promised, promises=promises),
+                *(partial(_has_moved, promise=companion) for companion in promises[1:]),
+            ),
             within=_WITHIN,
             atomic=True,
         )

@@ -167,6 +167,16 @@ def test_an_ha_move_fails_if_a_guest_that_goes_along_ends_in_error(kind: Any, tm
     assert failure(stage, run(stage.process("one"), kind("100", "pve03"))).startswith("VM 101 is running on pve02")
 
 
+def test_an_ha_move_fails_without_a_long_wait_if_ha_leaves_a_companion_behind(tmp_path: Path) -> None:
+    stage = managed(tmp_path)
+    stage.world.resource_affinity("pair", "positive", "vm:100,vm:101")  # type: ignore[attr-defined]
+
+    reason = failure(stage, run(stage.process("one"), MigrateGuest("100", "pve03")))
+
+    assert reason == "VM 101 is running on pve02, expected running on pve03 (HA state: started)"
+    assert stage.now - NOW < 600
+
+
 def test_the_undo_of_an_ha_move_fails_if_the_guest_is_down_afterwards(tmp_path: Path) -> None:
     stage = managed(tmp_path)
     service = services(stage)["vm:100"]
