@@ -80,7 +80,7 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
     if not refusals:
         shut = _first_gates(lanes, facts)
         # Where each lane is a matter of its own, one that cannot begin keeps no other from it.
-        if shut and (procedure.stops_all or len(shut) == len(lanes)):
+        if shut and (procedure.stops_all or len(shut) >= sum(not lane.final for lane in lanes)):
             refusals = [f"{step.id}: {verdict.why}" for step, verdict in shut]
             passing = not any(verdict.final for _, verdict in shut)
     steps = planned_steps(lanes, facts)

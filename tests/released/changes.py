@@ -20,12 +20,13 @@ from pvefleet.corosync.refresh_node import RefreshNode
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.corosync.test_link import TestLink
-from pvefleet.drain.drain_node import Drain, Undrain
+from pvefleet.drain.drain_node import Drain
 from pvefleet.drain.move_guest import MigrateGuest, RelocateGuest
 from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.drain.shutdown_node import Shutdown
 from pvefleet.drain.start_cluster import StartCluster
+from pvefleet.drain.undrain_node import Undrain
 from pvefleet.evidence.expected_votes import Expected, RestoreExpected
 from pvefleet.facts.acme import STAGING
 from pvefleet.failover.checks import Wish
