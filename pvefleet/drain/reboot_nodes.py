@@ -34,8 +34,8 @@ _BOOT = 1200.0
 _LEAST_HOLD = 3.0
 _HA_ROUND = 12.0
 """Seconds in which the HA manager has looked once, and begun to bring guests back."""
-_CAPACITY_TIMEOUT = 300.0
-"""Seconds to wait for a lock to go, or for memory that the previous turn's guests still hold."""
+_CAPACITY_TIMEOUT = 900.0
+"""Seconds to wait for a backup to end, or for memory that the previous turn's guests still hold."""
 
 
 @dataclass(frozen=True, slots=True)
