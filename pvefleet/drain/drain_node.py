@@ -15,13 +15,10 @@ from pvefleet.core.finding import Finding
 from pvefleet.drain import node_steps, stop_steps
 from pvefleet.drain.emptying import READS, Emptied, emptied, emptying_findings, plan_rows
 from pvefleet.drain.guest_verdicts import Wish, guest_verdicts
-from pvefleet.drain.undrain_node import Undrain
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.failover.migrate import row_of
-
-__all__ = ["Drain", "Undrain"]
 
 
 @dataclass(frozen=True, slots=True)

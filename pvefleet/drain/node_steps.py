@@ -169,7 +169,10 @@ def _ejected(facts: ClusterFacts, *, media: Sequence[Medium]) -> Verdict:
 
 
 def then_verify(lanes: Iterable[Lane], promises: Sequence[GuestPromise], node: str) -> Iterator[Lane]:
-    """Yield *lanes*, and a last lane that verifies *promises* after all of them have ended."""
+    """Yield *lanes*, and a last lane that verifies *promises* after all of them have ended.
+
+    Unlike a ``final`` lane it also runs after a failure: a failed migration must not hide an HA guest that is down.
+    """
     uses = []
     for number, lane in enumerate(lanes):
         # Each lane holds a use of its own. The last lane needs them all, so it cannot begin earlier.
