@@ -52,7 +52,7 @@ def can_start(guest: Needs, node: TargetNode) -> Fit:
 def can_recover(facts: ClusterFacts, guest: Guest, node: str, *, starts: bool = True) -> Fit:
     """Check that the guest starts on *node* after its own node has failed. Its local disks need a replication job.
 
-    A guest that stays off (*starts* is false) needs nothing until somebody starts it.
+    A guest that stays off (*starts* is false) needs nothing until it is started.
     """
     if not starts:
         return Fit()
