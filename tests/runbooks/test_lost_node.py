@@ -42,7 +42,8 @@ def test_a_guest_that_ha_has_already_recovered_is_protected() -> None:
         "ha.set 300 --failback no",
         "repair",
         "guest.salvage pve02",
-        "guest.failback pve02 --guests 300",
+        "guest.migrate 300 pve02",
+        "replication.enable 300-0",
         "ha.set 300 --failback yes",
     ]
 
