@@ -13,6 +13,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.standing_checks import cluster_conf, silent, without_newcomers
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.inventory import NodeEntry
+from pvefleet.core.node import LOCALLY
 from pvefleet.core.node_name import hint_at
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet
@@ -114,7 +115,7 @@ def _own_key(entry: NodeEntry, facts: ClusterFacts) -> str:
 def reset(fleet: Fleet) -> ResetNode:
     """Return the procedure that separates the target from its cluster without locking the operator out."""
     (target,) = fleet.targets
-    if target.name in (fleet.here, fleet.stands_on):
+    if fleet.target_nodes()[0].via == LOCALLY:
         return ResetNode(target.name, login_keys=())
     if fleet.stands_on:
         lines = [_roots_key(target)]
