@@ -97,7 +97,7 @@ class LockWaiter:
         return waited
 
     def _probe(self, nodes: Sequence[str], patterns: Sequence[str]) -> set[str]:
-        """Return the locks that are seen to be held, and ask pmxcfs to remove those that have expired."""
+        """Return the locks that are seen to be held, and ask pmxcfs to remove the expired locks."""
         outcomes = self.site.on_nodes(
             lambda node: script(node, _PROBE, *patterns, timeout=_PROBE_TIMEOUT).text,
             [self.site.nodes[name] for name in nodes],

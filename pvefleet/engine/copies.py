@@ -138,7 +138,7 @@ def look(site: Site, run: str = "") -> Known:
         there = KnownRun(header, merge(copies.get(name, ())))
         judgement = _judge(there, site, clusters, traces[name])
         if judgement.whose is Whose.OURS:
-            # A node that got the lease after the run had begun may be missing from some copies of the header, or all.
+            # A node that got the lease after the run had started may be missing from some copies of the header, or all.
             late = [held.node for held in leases if held.run == name and not _is_brought(held, clusters, ())]
             there = replace(there, header=replace(header, nodes=tuple(holders[name] | dict.fromkeys(late))))
         known.append(replace(there, judgement=judgement))

@@ -16,7 +16,7 @@ def test_ha_change_waits_for_a_stale_lock_and_names_it(operator: Operator, lab: 
     lock = "/etc/pve/priv/lock/domain-ha"
     assert lab.exec("pve01", ["sh", "-c", f"until mkdir {lock}; do sleep 0.2; done"])[0] == 0
 
-    changed = operator.fab("ha.add", "105", "--max-restart", "3", "--yes", PVEFLEET_STATE=str(tmp_path))
+    changed = operator.fab("ha.add", "105", "--max-restart", "3", "--yes", seconds=240, PVEFLEET_STATE=str(tmp_path))
 
     assert changed.exit == 0, (changed.out, changed.err)
     assert f"waiting: {lock} is locked" in changed.err
