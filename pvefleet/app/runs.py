@@ -240,7 +240,7 @@ def _take_up_runbook(
 def _require_latest_change(failed: KnownRun, known: Known) -> None:
     """Refuse to undo a closed run if a later run has acted, because the undo could overwrite that change."""
     for later in known.runs:
-        is_later = (later.header.started, later.header.id) > (failed.header.started, failed.header.id)
+        is_later = later is not failed and later.header.started >= failed.header.started
         if is_later and not later.of_runbook and history(later.entries).acted:
             raise Refused(
                 f"cannot undo run {failed.header.id}: run {later.header.id} has changed the cluster since",
