@@ -181,6 +181,8 @@ class _Observer:
             return Outlook.UNDECIDED if resource.state == "disabled" else Outlook.HA_ERROR, "HA state: error"
         if ha.manager.disarm:
             return None, ""
+        if service is None and not ha.managed:
+            return None, "no CRM is active"
         if service is None:
             return Outlook.UNDECIDED, "the CRM has not picked up the HA resource yet"
         state = f"HA state: {service.state}" + (f" to {service.target}" if service.target else "")

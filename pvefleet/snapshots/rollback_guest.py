@@ -68,7 +68,7 @@ class Premise:
         wanted: what HA wants of it; empty where it is not under HA.
         jobs: replication jobs that follow afterwards.
         given_up: the guest, where HA has it in error.
-        promises: the guest's state at the end; empty in the journal of an older release.
+        promises: the guest's state at the end; empty if it cannot be predicted, and in an older release's journal.
     """
 
     place: PlacedGuest
@@ -139,12 +139,9 @@ class RollbackGuest(Procedure[Premise]):
         jobs = [job_to_run(facts, place) for place in jobs_of(facts, guest) if not stuck_job(facts, place)]
         going = going_of(facts, guest, newer.ours, self.accepted)
         given_up = ha_commands.given_up(facts, sids=(_sid(guest),))
-        promise = GuestPromise(guest.vmid, guest.type, self.start or snapshot.vmstate, guest.node)
-        if wanted not in ("", ha_commands.IGNORED) and ha_orders.takes_orders(facts).met:
-            # HA enforces its requested state afterwards, and may start the guest on another node.
-            promise = replace(promise, running=wanted not in ("stopped", ha_commands.DISABLED), node="")
         place = PlacedGuest(guest.vmid, guest.type, guest.node)
-        return Premise(place, going, wanted, tuple(jobs), given_up, (promise,))
+        promise = GuestPromise(guest.vmid, guest.type, self.start or snapshot.vmstate, guest.node)
+        return Premise(place, going, wanted, tuple(jobs), given_up, _promises(facts, promise, wanted))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane: newer snapshots, the rollback, replication; around them the guest is left alone by HA."""
@@ -188,6 +185,15 @@ class RollbackGuest(Procedure[Premise]):
             ),
             within=TASK_SECONDS,
         )
+
+
+def _promises(facts: ClusterFacts, after_rollback: GuestPromise, wanted: str) -> tuple[GuestPromise, ...]:
+    """Return the guest's final state. HA enforces its requested state, and may start the guest on another node."""
+    if wanted in ("", ha_commands.IGNORED):
+        return (after_rollback,)
+    by_ha = replace(after_rollback, running=wanted not in ("stopped", ha_commands.DISABLED), node="")
+    # An inactive HA may become active at any time, so only a state that it would not change can be promised.
+    return (by_ha,) if ha_orders.takes_orders(facts).met or by_ha.running == after_rollback.running else ()
 
 
 def _sid(guest: Guest | PlacedGuest) -> str:

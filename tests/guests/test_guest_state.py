@@ -62,6 +62,16 @@ def test_a_guest_in_its_promised_state_passes(world: HaWorld, promise: GuestProm
     assert judge(world, promise).met
 
 
+@pytest.mark.parametrize("running", [True, False])
+def test_an_ha_guest_that_no_crm_has_picked_up_is_judged_by_its_process_while_no_crm_is_active(running: bool) -> None:
+    world = with_ha_vm(state=None, running=running)
+    world.ha.manager_age = 3600
+
+    verdict = judge(world, RUNNING)
+
+    assert (verdict.met, verdict.final) == (running, False)
+
+
 def test_an_unresponsive_node_that_does_not_own_the_guest_does_not_matter() -> None:
     world = with_vm()
     world.kill("pve03")
