@@ -19,6 +19,7 @@ __all__ = ["ha", "lab_cluster"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
 
+INSTALL_HOOK = "install -D -m 755 /dev/null /var/lib/vz/snippets/hook"
 KILLED = "grep -r 'terminating now' /var/log/pve/tasks"
 
 
@@ -60,7 +61,8 @@ def test_a_drain_fails_when_an_ha_container_ends_in_error(operator: Operator, la
     replace_later()
     run_all(
         lab,
-        "mkdir -p /var/lib/vz/snippets && touch /var/lib/vz/snippets/hook",
+        "sed -i 's/content iso,/content snippets,iso,/' /etc/pve/storage.cfg",
+        INSTALL_HOOK,
         "pct create 130 local:vztmpl/debian.tar.zst --rootfs local-zfs:1 --hookscript local:snippets/hook",
         "ha-manager add ct:130 --state started",
     )
@@ -68,7 +70,7 @@ def test_a_drain_fails_when_an_ha_container_ends_in_error(operator: Operator, la
     ha.until(is_well)
     # The plan sees the script on every node, but it is gone by the time HA starts the container.
     for node in ("pve01", "pve03"):
-        assert sh(lab, node, "mkdir -p /var/lib/vz/snippets && touch /var/lib/vz/snippets/hook")[0] == 0
+        assert sh(lab, node, INSTALL_HOOK)[0] == 0
     drain = Changing(operator.hosts, tmp_path, "node.drain", SPARE, "--yes")
     drain.until("maintenance/", "intent")
     for node in ("pve01", "pve03"):
