@@ -17,8 +17,8 @@ from pvefleet.engine.observations import Looks
 from pvefleet.engine.procedure import Lane
 from tests.support import branches, takeover
 from tests.support.device import Device
+from tests.support.kill_points import KillPoints
 from tests.support.stage import Killed, Process, Stage, restarts
-from tests.support.swept import moments
 from tests.support.world import NOW, World, WorldNode
 
 RESTART = "systemctl restart corosync"
@@ -111,10 +111,10 @@ def test_killed_at_any_moment_and_undone_no_other_node_is_touched(tmp_path: Path
 def test_a_process_that_was_overtaken_can_do_nothing_any_more(tmp_path: Path) -> None:
     """At each of its moments the first process stands still, a second one finishes the run, the first one goes on."""
     calm = Stage(tmp_path / "calm", World(3), restarts)
-    undisturbed = calm.process("one")
-    start(undisturbed)
+    points = KillPoints(calm)
+    start(points.process)
 
-    for moment in moments(undisturbed.moments):
+    for moment in points.each():
         stage = Stage(tmp_path / f"overtaken-{moment}", World(3), restarts)
 
         def overtake(at: int, stage: Stage = stage, moment: int = moment) -> None:

@@ -27,7 +27,7 @@ def test_each_finds_the_files_as_they_were_and_leaves_none_to_the_others(tmp_pat
         assert len(list(stage.root.glob("written-*"))) == moment
         (stage.root / "written-by-the-next-one").touch()
 
-    assert branches.sweep(tmp_path, fresh, begin, check) == 4
+    branches.kill_at_each(tmp_path, fresh, begin, check, range(4))
 
 
 def test_a_check_that_fails_is_told_with_its_moment(tmp_path: Path) -> None:
@@ -35,4 +35,4 @@ def test_a_check_that_fails_is_told_with_its_moment(tmp_path: Path) -> None:
         assert moment < 1, "it was lost"
 
     with pytest.raises((pytest.fail.Exception, AssertionError), match="it was lost"):
-        branches.sweep(tmp_path, fresh, begin, check)
+        branches.kill_at_each(tmp_path, fresh, begin, check, range(4))

@@ -17,7 +17,6 @@ from pvefleet.drain.move_guest import MigrateGuest
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Procedure
 from pvefleet.evidence.expected_votes import Expected
-from pvefleet.snapshots.create_snapshots import CreateSnapshots
 from pvefleet.snapshots.delete_snapshots import PruneSnapshots
 from pvefleet.snapshots.retention import Keep
 from pvefleet.snapshots.rollback_guest import RollbackGuest
@@ -27,14 +26,13 @@ from tests.corosync import test_set_totem as setting
 from tests.corosync import test_test_link as testing
 from tests.drain import test_move_guest as moving
 from tests.evidence import test_expected_votes as expecting
-from tests.snapshots import test_create_snapshots as creating
 from tests.snapshots import test_delete_snapshots as deleting
 from tests.snapshots import test_rollback_guest as returning
 from tests.support.conf_stage import ConfStage
 from tests.support.cut_short import cut_short
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
 from tests.support.stage import Process, Stage
-from tests.support.swept import moments
+from tests.support.swept import SWEPT, moments
 from tests.support.takeover import take_up
 
 
@@ -49,6 +47,7 @@ class Change:
         node: where most of it runs.
         through: is the cluster as it is to be afterwards?
         back: and where it was taken back? None: nothing takes it back.
+        resumable: whether a cut can leave the run open. Otherwise the process, which survives the cut, closes the run.
     """
 
     kind: type[Any]
@@ -57,6 +56,7 @@ class Change:
     node: str
     through: Callable[[Any], bool]
     back: Callable[[Any], bool] | None = None
+    resumable: bool = True
 
 
 def snapshots(folder: Path, world: SnapshotWorld, *, lock: str = "") -> SnapshotStage:
@@ -109,19 +109,13 @@ CHANGES = {
             lambda stage: not stage.world.cut,
         ),
         Change(
-            CreateSnapshots,
-            lambda folder: snapshots(folder, deleting.world(1, days=1)),
-            begun(CreateSnapshots("100", creating.NAME)),
-            "pve01",
-            lambda stage: creating.NAME in stage.guests.snapshots(100),
-        ),
-        Change(
             PruneSnapshots,
             # An earlier deletion was killed with its task: its lock is taken off first.
             lambda folder: snapshots(folder, deleting.world(1), lock="snapshot-delete"),
             begun(deleting.prune(Keep(last=3))),
             "pve01",
             lambda stage: len(stage.guests.snapshots(100)) == 4,
+            resumable=False,
         ),
         Change(
             RollbackGuest,
@@ -136,6 +130,7 @@ CHANGES = {
             begun(UnlockGuest("100")),
             "pve01",
             lambda stage: stage.left_behind() == [],
+            resumable=False,
         ),
         Change(
             MigrateGuest,
@@ -143,6 +138,7 @@ CHANGES = {
             begun(MigrateGuest("100", "pve03")),
             "pve01",
             lambda stage: moving.place(stage) == "pve03",
+            resumable=False,
         ),
     )
 }
@@ -156,7 +152,9 @@ def test_cut_short_between_any_two_commands(tmp_path: Path, name: str, whole: bo
     calm: ConfStage = change.staged(tmp_path / "calm")
     count = cut_short(calm, change.node)
     change.start(calm.process("one"))
+    assert count.read_text(), "the change runs no command that can be cut"
 
+    resumed = SWEPT.total()
     for number, at in enumerate(moments(len(count.read_text()), 3)):
         stage: ConfStage = change.staged(tmp_path / f"cut-{at}")
         cut_short(stage, change.node, at=at + 1, whole=whole)
@@ -173,8 +171,11 @@ def test_cut_short_between_any_two_commands(tmp_path: Path, name: str, whole: bo
             assert report is not None
             assert report.state is goal, (at, first.steps, report.steps)
             assert (change.through if forth else change.back)(stage), at
+        else:
+            assert change.through(stage), at
         stage.pass_time(120)
         assert stage.left_behind() == [], at
+    assert (SWEPT.total() > resumed) == change.resumable
 
 
 @pytest.mark.sweep
@@ -190,6 +191,7 @@ def test_the_lowering_of_the_votes_cut_short_between_any_two_commands(tmp_path: 
     count = cut_short(calm, "pve01")
     assert expecting.start(calm.process("one")).state is RunState.DONE
 
+    resumed = SWEPT.total()
     for at in moments(len(count.read_text()), 3):
         stage = staged(tmp_path / f"cut-{at}")
         cut_short(stage, "pve01", at=at + 1, whole=whole)
@@ -198,3 +200,4 @@ def test_the_lowering_of_the_votes_cut_short_between_any_two_commands(tmp_path: 
             assert report is not None
             assert report.state is RunState.DONE, (at, report.steps)
         assert stage.world.expected == 1, at
+    assert SWEPT.total() > resumed, "no cut left a run to resume"

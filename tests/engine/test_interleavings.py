@@ -31,6 +31,7 @@ from pvefleet.failover.salvage import Salvage
 from tests.support.living_stage import LivingStage, living
 from tests.support.stage import Killed, Process
 from tests.support.swept import SWEPT, moments
+from tests.support.takeover import open_runs
 
 PROCEDURES: dict[str, Any] = {
     "failover": Failover(Wish("pve02"), (("pve02", "a test says so"),)),
@@ -104,7 +105,7 @@ class Interleavings(RuleBasedStateMachine):
         def go() -> None:
             site = process.site()
             known = copies.look(site)
-            for found in [one for one in known.runs if not one.closed]:
+            for found in open_runs(known):
                 epoch = max([last_epoch(found.entries), *(one.epoch for one in known.leases)]) + 1
                 procedure = runs.procedure_of(found.header, procedure_class(found.header.procedure))
                 how(found, procedure, site, epoch, [site.nodes[name] for name in found.header.nodes])

@@ -22,6 +22,7 @@ from pvefleet.engine.journal import Entry
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Use
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
+from tests.support.kill_points import KillPoints
 from tests.support.stage import Killed, Process, Stage
 from tests.support.takeover import take_up
 from tests.support.world import World
@@ -287,10 +288,10 @@ def test_old_runs_that_are_over_go_and_open_ones_stay(tmp_path: Path) -> None:
 @pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_each_is_packed_once(tmp_path: Path) -> None:
     calm = staged(tmp_path / "calm", Crates())
-    undisturbed = calm.process("one")
-    start(undisturbed, Pack(4))
+    points = KillPoints(calm)
+    start(points.process, Pack(4))
 
-    for moment in range(undisturbed.moments):
+    for moment in points.each(points.process.moments):
         crates = Crates()
         stage = staged(tmp_path / f"killed-{moment}", crates)
         with pytest.raises(Killed):

@@ -16,8 +16,8 @@ from pvefleet.engine.procedure import Lane
 from pvefleet.evidence.expected_votes import Expected, Premise, RestoreExpected
 from pvefleet.findings.catalogue import kind_of
 from tests.support.gates import name_of
+from tests.support.kill_points import KillPoints
 from tests.support.stage import Killed, Process, Stage
-from tests.support.swept import moments
 from tests.support.takeover import take_up
 from tests.support.world import World
 
@@ -158,15 +158,15 @@ def all_back(stage: Stage) -> None:
     stage.proofs = ()
 
 
-def moments_of(stage: Stage) -> int:
-    calm = stage.process("one")
-    runs.start(planned(calm), calm.site(), RUN)
-    return calm.moments
+def kill_points(stage: Stage) -> KillPoints:
+    points = KillPoints(stage)
+    start(points.process)
+    return points
 
 
 @pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_it_ends_the_same(tmp_path: Path) -> None:
-    for moment in moments(moments_of(fresh(tmp_path / "calm"))):
+    for moment in kill_points(fresh(tmp_path / "calm")).each():
         stage = fresh(tmp_path / f"killed-{moment}")
         process = stage.process("one", kill_at=moment)
         with pytest.raises(Killed):
@@ -181,7 +181,7 @@ def test_killed_at_any_moment_and_resumed_it_ends_the_same(tmp_path: Path) -> No
 def test_killed_at_any_moment_it_is_put_back_once_everybody_is_back_and_not_before(
     tmp_path: Path, how: Callable[..., RunReport], goal: RunState
 ) -> None:
-    for moment in moments(moments_of(fresh(tmp_path / "calm"))):
+    for moment in kill_points(fresh(tmp_path / "calm")).each():
         stage = fresh(tmp_path / f"undone-{moment}")
         process = stage.process("one", kill_at=moment)
         with pytest.raises(Killed):
@@ -214,9 +214,9 @@ def test_the_putting_back_killed_at_any_moment_and_resumed_ends_the_same(tmp_pat
         plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
         return runs.start(plan, process.site(), RUN)
 
-    calm = well(tmp_path / "calm").process("one")
-    put_back(calm)
-    for moment in moments(calm.moments):
+    points = KillPoints(well(tmp_path / "calm"))
+    put_back(points.process)
+    for moment in points.each():
         stage = well(tmp_path / f"killed-{moment}")
         with pytest.raises(Killed):
             put_back(stage.process("one", kill_at=moment))

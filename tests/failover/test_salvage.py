@@ -16,11 +16,11 @@ from pvefleet.replication.replication_delete import DeleteJob
 from tests.support import takeover
 from tests.support.failover_stage import FailoverStage, does
 from tests.support.failover_world import FailoverWorld
+from tests.support.kill_points import KillPoints
 from tests.support.pools import DATA
 from tests.support.replication_stage import copied, options
 from tests.support.replication_world import HOUR
 from tests.support.stage import Killed
-from tests.support.swept import moments
 
 RUN = "20261121-032104-0001"
 MOVE = Switchover("pve03", "100")
@@ -131,12 +131,16 @@ def test_its_last_copy_stays_and_one_that_is_older_may_go(stage: FailoverStage) 
 
 
 def test_killed_and_resumed_it_is_in_one_place(tmp_path: Path) -> None:
-    _, length = start(staged(tmp_path / "calm"), MOVE)
-    for moment in moments(length):
+    calm = staged(tmp_path / "calm")
+    points = KillPoints(calm)
+    site = points.process.site()
+    runs.start(planning.plan(MOVE, site.observe(MOVE.reads), ()), site, RUN)
+    for moment in points.each():
         stage = staged(tmp_path / f"killed-{moment}")
         with pytest.raises(Killed):
             start(stage, MOVE, kill_at=moment)
-        takeover.take_up(stage.process("two"), Switchover)
+        report = takeover.take_up(stage.process("two"), Switchover)
+        assert report is None or (report.state, stage.places) == (RunState.DONE, calm.places), moment
         assert stage.places.keys() == {100}, moment
         assert stage.twice == [], moment
         assert stage.runs in ({}, stage.places), moment

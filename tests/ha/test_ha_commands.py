@@ -22,7 +22,7 @@ from tests.support.failover_stage import FailoverStage
 from tests.support.ha_world import HaWorld, in_error
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
 from tests.support.stage import Process, Stage
-from tests.support.swept import moments
+from tests.support.swept import SWEPT, moments
 from tests.support.takeover import take_up
 
 OPTIONS = {"max_restart": 3, "failback": 0, "comment": "the one db"}
@@ -175,6 +175,7 @@ def test_cut_short_while_it_is_let_go(tmp_path: Path, kind: type[Any], managed: 
     last = min(commands for commands, has_asked in seen if has_asked)
     assert last - first > len(LET_GO[managed])
 
+    resumed = SWEPT.total()
     for at in moments(last - first, 3):
         stage = make(tmp_path / f"cut-{at}", managed=managed)
         cut_short(stage, "pve01", at=first + at + 1)
@@ -184,3 +185,4 @@ def test_cut_short_while_it_is_let_go(tmp_path: Path, kind: type[Any], managed: 
             assert report.state is RunState.DONE, (at, report.steps)
         # One that was disabled already may be so once more.
         assert list(dict.fromkeys(asked(stage)))[: len(LET_GO[managed])] == LET_GO[managed], at
+    assert SWEPT.total() > resumed, "no cut left a run to resume"

@@ -14,9 +14,9 @@ from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Step
 from pvefleet.joining.qdevice import RemoveQdevice, SetUpQdevice
+from tests.support.kill_points import KillPoints
 from tests.support.qdevice_stage import HOST, QdeviceStage, staged
 from tests.support.stage import Killed, Process
-from tests.support.swept import moments
 from tests.support.takeover import give_up_stray_leases, take_up
 
 RUN = "20261121-032104-0001"
@@ -208,9 +208,9 @@ def test_each_gate_is_the_only_one_that_sees_what_it_is_for(tmp_path: Path) -> N
 
 def sweep(folder: Path, procedure: Any, ends: Callable[[QdeviceStage], bool], *, device: bool) -> None:
     """Kill it at moments, and have another machine take it up."""
-    calm = staged(folder / "calm", device=device).process("one")
-    start(calm, procedure)
-    for moment in moments(calm.moments):
+    points = KillPoints(staged(folder / "calm", device=device))
+    start(points.process, procedure)
+    for moment in points.each():
         stage = staged(folder / f"killed-{moment}", device=device)
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=moment), procedure)

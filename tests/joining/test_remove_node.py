@@ -14,9 +14,9 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.findings.catalogue import kind_of
 from pvefleet.joining.remove_node import RemoveNode
 from tests.support.device import Device
+from tests.support.kill_points import KillPoints
 from tests.support.member_stage import MemberStage
 from tests.support.stage import Killed, Process, Stage
-from tests.support.swept import moments
 from tests.support.takeover import take_up
 from tests.support.world import World
 
@@ -236,10 +236,10 @@ def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Pa
         return staged(tmp_path / name, 4 if procedure is ALIVE else 3, dead=() if procedure is ALIVE else RESCUE.nodes)
 
     calm = fresh("calm")
-    process = calm.process("one")
-    start(process, procedure)
+    points = KillPoints(calm)
+    start(points.process, procedure)
 
-    for moment in moments(process.moments):
+    for moment in points.each():
         stage = fresh(f"killed-{moment}")
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=moment), procedure)

@@ -20,6 +20,7 @@ from pvefleet.replication.replication_create import CreateJob
 from pvefleet.replication.replication_delete import DeleteJob
 from pvefleet.replication.replication_run import RunJob
 from pvefleet.replication.replication_steps import Removal
+from tests.support.kill_points import KillPoints
 from tests.support.pools import GIB
 from tests.support.replication_stage import cluster, commands, copied, jobs, options
 from tests.support.replication_world import ReplicationWorld
@@ -299,10 +300,10 @@ def test_a_job_that_hangs_in_its_removal_can_still_be_forgotten(stage: Stage) ->
 
 @pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_there_is_one_job(tmp_path: Path) -> None:
-    calm = cluster(tmp_path / "calm").process("one")
-    start(calm, CREATE)
+    points = KillPoints(cluster(tmp_path / "calm"))
+    start(points.process, CREATE)
 
-    for moment in range(2, calm.moments, 5):
+    for moment in points.each(points.process.moments // 5):
         stage = cluster(tmp_path / str(moment))
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=moment), CREATE)

@@ -17,10 +17,10 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.guests.replication_jobs import disabled, enabled
 from pvefleet.replication.replication_steps import READS, disable_step, enable_step
+from tests.support.kill_points import KillPoints
 from tests.support.replication_stage import pvesr
 from tests.support.replication_world import ReplicationWorld
 from tests.support.stage import Killed, Process, Stage
-from tests.support.swept import moments
 from tests.support.takeover import take_up
 
 RUN = "20261121-032104-0001"
@@ -86,10 +86,10 @@ def test_a_job_is_disabled_for_the_time_and_enabled_again(tmp_path: Path) -> Non
 @pytest.mark.sweep
 @pytest.mark.parametrize("how", [runs.resume, runs.undo, runs.clean], ids=["resumed", "undone", "cleaned"])
 def test_killed_at_any_moment_it_is_enabled_in_the_end(tmp_path: Path, how: object) -> None:
-    calm = staged(tmp_path / "calm").process("one")
-    start(calm)
+    points = KillPoints(staged(tmp_path / "calm"))
+    start(points.process)
 
-    for moment in moments(calm.moments, 5):
+    for moment in points.each(5):
         stage = staged(tmp_path / str(moment))
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=moment))

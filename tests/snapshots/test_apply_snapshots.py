@@ -16,6 +16,7 @@ from pvefleet.snapshots.create_snapshots import CreateSnapshots
 from pvefleet.snapshots.delete_snapshots import PruneSnapshots
 from pvefleet.snapshots.retention import Keep
 from pvefleet.snapshots.snapshot_removal import Series
+from tests.support.kill_points import KillPoints
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
 from tests.support.stage import Killed, Process
 from tests.support.takeover import take_up
@@ -161,10 +162,10 @@ def test_guests_that_do_not_run_keep_all_they_have_and_one_that_may_run_is_named
 
 @pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed(tmp_path: Path) -> None:
-    undisturbed = staged(tmp_path / "calm", world()).process("zero")
-    start(undisturbed)
+    points = KillPoints(staged(tmp_path / "calm", world()))
+    start(points.process)
 
-    for moment in range(0, undisturbed.moments, 2):
+    for moment in points.each(points.process.moments // 2):
         stage = staged(tmp_path / f"killed-{moment}", world())
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=moment))

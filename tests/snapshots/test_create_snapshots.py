@@ -17,9 +17,9 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 from pvefleet.guests.guest_lanes import Limits
 from pvefleet.snapshots.create_snapshots import CreateSnapshots
+from tests.support.kill_points import KillPoints
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
 from tests.support.stage import Killed, Process
-from tests.support.swept import moments
 from tests.support.takeover import take_up
 
 RUN = "20261121-032104-0001"
@@ -425,10 +425,10 @@ def test_a_selector_that_means_nothing_is_an_error_of_the_command_line(tmp_path:
 @pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_every_guest_has_one_snapshot(tmp_path: Path) -> None:
     calm = staged(tmp_path / "calm", world(4))
-    undisturbed = calm.process("zero")
-    runs.start(planned(undisturbed), undisturbed.site(), RUN)
+    points = KillPoints(calm)
+    runs.start(planned(points.process), points.process.site(), RUN)
 
-    for moment in moments(undisturbed.moments, 5):
+    for moment in points.each(5):
         stage = staged(tmp_path / f"killed-{moment}", world(4))
         process = stage.process("one", kill_at=moment)
         with pytest.raises(Killed):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -17,9 +16,9 @@ from pvefleet.snapshots.create_snapshots import CreateSnapshots
 from pvefleet.snapshots.delete_snapshots import DeleteSnapshots
 from pvefleet.snapshots.rollback_guest import RollbackGuest
 from pvefleet.snapshots.unlock_guest import UnlockGuest
+from tests.support.kill_points import KillPoints
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
 from tests.support.stage import Killed, Process
-from tests.support.swept import moments
 from tests.support.takeover import give_up_stray_leases, take_up
 from tests.support.world import NOW
 
@@ -139,20 +138,23 @@ def test_it_is_about_one_guest(tmp_path: Path) -> None:
 def test_the_tool_killed_at_any_moment_with_its_task_leaves_no_lock_that_is_not_taken_off_once_the_run_is_cleaned(
     tmp_path: Path, procedure: Procedure[Any], accept: str
 ) -> None:
-    def killed(folder: Path, at: int | None) -> tuple[SnapshotStage, Process]:
+    def fresh(folder: Path) -> SnapshotStage:
         made = SnapshotWorld()
         made.vm(100, "pve01", "parent: old\n\n[old]\nsnaptime: 1000\n")
-        stage = staged(folder, made, dies={100})
-        process = stage.process("one", kill_at=at)
-        site = process.site()
-        with pytest.raises(Killed) if at is not None else nullcontext():
-            runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
-        stage.pass_time(10.0)
-        return stage, process
+        return staged(folder, made, dies={100})
 
+    def begin(process: Process) -> None:
+        site = process.site()
+        runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
+
+    points = KillPoints(fresh(tmp_path / "calm"))
+    begin(points.process)
     locks = 0
-    for moment in moments(killed(tmp_path / "calm", None)[1].moments):
-        stage, _ = killed(tmp_path / str(moment), moment)
+    for moment in points.each():
+        stage = fresh(tmp_path / str(moment))
+        with pytest.raises(Killed):
+            begin(stage.process("one", kill_at=moment))
+        stage.pass_time(10.0)
         left = stage.guests.conf(100).options.get("lock")
         take_up(stage.process("two"), type(procedure), runs.clean, sweep="cleaned, and its guest unlocked")
         give_up_stray_leases(stage.process("two"))

@@ -19,8 +19,9 @@ from typing import NoReturn, TypeVar
 
 import pytest
 
+from tests.support.kill_points import KillPoints
 from tests.support.stage import Killed, Process, Stage
-from tests.support.swept import SAMPLE, SWEPT, moments
+from tests.support.swept import SAMPLE, SWEPT
 
 S = TypeVar("S", bound=Stage)
 
@@ -48,18 +49,33 @@ def sweep(
     Returns:
         How many moments there are.
     """
-    calm = fresh(folder / "undisturbed").process("one")
-    begin(calm)
-    wanted = moments(calm.moments, sample)
+    points = KillPoints(fresh(folder / "undisturbed"))
+    begin(points.process)
+
+    def check_takeover(stage: S, moment: int) -> None:
+        with points.expect_takeover(moment):
+            check(stage, moment)
+
+    kill_at_each(folder, fresh, begin, check_takeover, points.select(sample))
+    return points.process.moments
+
+
+def kill_at_each(
+    folder: Path,
+    fresh: Callable[[Path], S],
+    begin: Callable[[Process], object],
+    check: Callable[[S, int], object],
+    wanted: Collection[int],
+) -> None:
+    """Kill *begin* at each of the *wanted* moments, and call *check* on the stage that the kill leaves."""
     if _can_branch():
         _branching(fresh(folder / "killed"), begin, check, frozenset(wanted))
-        return calm.moments
+        return
     for moment in wanted:
         stage = fresh(folder / f"killed-{moment}")
         with pytest.raises(Killed):
             begin(stage.process("one", kill_at=moment))
         check(stage, moment)
-    return calm.moments
 
 
 def _branching(

@@ -8,14 +8,23 @@ from typing import Any
 from pvefleet.cluster.run import RunReport
 from pvefleet.engine import copies, runs
 from pvefleet.engine.journal import last_epoch
+from tests.support.kill_points import ends_closed
 from tests.support.stage import Process
 from tests.support.swept import SWEPT
+
+
+def open_runs(known: copies.Known) -> list[copies.KnownRun]:
+    """Return the runs that the product considers open, after checking that their journals agree."""
+    for run in known.runs:
+        closed = ends_closed((entry.step, entry.phase) for entry in run.entries)
+        assert run.closed == closed, f"the journal of run {run.header.id} is {'closed' if closed else 'open'}"
+    return [run for run in known.runs if not run.closed]
 
 
 def take_up(
     process: Process, procedure: type[Any], how: Callable[..., RunReport] = runs.resume, *, sweep: str = "resumed"
 ) -> RunReport | None:
-    """Resume, undo or clean whatever run is open, as the command does; None where none was begun.
+    """Resume, undo or clean whatever run is open, as the command does; None where no run is open.
 
     Args:
         process: a process that did not begin it.
@@ -23,17 +32,16 @@ def take_up(
         how: ``runs.resume``, ``runs.undo`` or ``runs.clean``.
         sweep: what it counts as.
     """
-    SWEPT[f"{procedure.name} {sweep}"] += 1
     site = process.site()
     known = copies.look(site)
-    open_runs = [one for one in known.runs if not one.closed]
-    if not open_runs:
+    if not (unfinished := open_runs(known)):
         return None
-    (found,) = open_runs
+    (found,) = unfinished
     epoch = max([last_epoch(found.entries), *(one.epoch for one in known.leases)]) + 1
     found_procedure = runs.procedure_of(found.header, procedure)
     away = {name for name, _ in known.unread} & set(getattr(found_procedure, "dispensable", ()))
     holders = [site.nodes[name] for name in found.header.nodes if name not in away]
+    SWEPT[f"{procedure.name} {sweep}"] += 1
     return how(found, found_procedure, site, epoch, holders)
 
 
