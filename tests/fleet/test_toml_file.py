@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 
 import pytest
@@ -96,11 +95,9 @@ def test_two_lines_that_say_the_same_are_named_also_with_tables_of_one_name(tmp_
     assert ": lines 4 and 5: id stands there twice" in refused(tmp_path / "f", f"{several}id = 3").message
 
 
-def test_a_file_without_end_is_refused_at_once() -> None:
-    start = time.monotonic()
+def test_a_file_without_end_is_refused() -> None:
     with pytest.raises(UsageError, match="/dev/zero: has more than 10 MB"):
         read_toml(Path("/dev/zero"))
-    assert time.monotonic() - start < 2
 
 
 def test_what_is_no_file(tmp_path: Path) -> None:

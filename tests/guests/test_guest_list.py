@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from dataclasses import replace
 
 import pytest
@@ -16,6 +15,7 @@ from pvefleet.guests.report import ListedGuest
 from pvefleet.guests.selector import SelectorError, parse
 from tests.support.guest_listing import codes, listed, row
 from tests.support.guest_world import GuestWorld
+from tests.support.operations import count_operations
 
 
 def test_a_healthy_cluster_is_listed_with_every_value_and_no_finding() -> None:
@@ -160,28 +160,24 @@ def test_another_name_in_the_cluster_is_the_same_node() -> None:
     assert [(guest.vmid, guest.node) for guest in report.guests] == [(100, "my-pve01"), (101, "my-pve02")]
 
 
-@pytest.mark.alone
-@pytest.mark.usefixtures("own_heap")
-def test_five_thousand_guests_with_ten_thousand_snapshots_are_read_and_parsed_in_two_seconds() -> None:
-    world = GuestWorld(16)
+def test_reading_and_listing_grow_linearly_with_the_guests() -> None:
     options = "".join(
         f"{key}: some value of {key}\n" for key in ("boot", "cores", "net0", "scsi0", "smbios1", "vmgenid")
     )
-    for number in range(5000):
-        snapshots = f"\n[one]\n{options}snaptime: 5\n\n[two]\n{options}snaptime: 6\nparent: one\n"
-        world.vm(
-            100 + number,
-            f"pve{number % 16 + 1:02d}",
-            options.replace("cores: some value of cores", "cores: 2") + snapshots,
-        )
-    look = world.look(Section.GUEST_CONFIGS, Section.GUESTS)
-    guest_configs._parsed.cache_clear()
-    began = time.process_time()
+    snapshots = f"\n[one]\n{options}snaptime: 5\n\n[two]\n{options}snaptime: 6\nparent: one\n"
+    config = options.replace("cores: some value of cores", "cores: 2") + snapshots
 
-    facts = cluster.assemble(look)
-    read = time.process_time() - began
-    report = guest_list(facts, parse("@all,-vm1?0"))
+    def operations(guests: int) -> int:
+        world = GuestWorld(16)
+        for number in range(guests):
+            world.vm(100 + number, f"pve{number % 16 + 1:02d}", config)
+        look = world.look(Section.GUEST_CONFIGS, Section.GUESTS)
+        guest_configs._parsed.cache_clear()
 
-    assert (len(report.guests), sum(guest.snapshots or 0 for guest in report.guests)) == (4990, 9980)
-    assert read < 2
-    assert time.process_time() - began < 4
+        def read() -> None:
+            listed = guest_list(cluster.assemble(look), parse("@all,-vm1?0")).guests
+            assert (len(listed), sum(guest.snapshots or 0 for guest in listed)) == (guests - 10, 2 * (guests - 10))
+
+        return count_operations(read)
+
+    assert operations(1000) <= 12 * operations(100)

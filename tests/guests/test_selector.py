@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import fnmatch
-import time
 from collections.abc import Sequence
 
 import pytest
@@ -12,6 +11,7 @@ from hypothesis import strategies as st
 
 from pvefleet.core.errors import ExitCode
 from pvefleet.guests.selector import Candidate, SelectorError, TermKind, Universe, parse, select
+from tests.support.operations import count_operations
 
 NODES = (("pve01", "one"), ("pve02", "two"), ("one", "one"), ("two", "two"), ("three", "three"))
 
@@ -218,21 +218,24 @@ def test_a_selector_knows_what_has_to_be_read_for_it() -> None:
     assert not parse("@all,-100").asks_for(TermKind.RUNNING, TermKind.STOPPED)
 
 
-@pytest.mark.alone
-@pytest.mark.usefixtures("own_heap")
-def test_five_thousand_guests_and_many_terms_take_no_time() -> None:
-    many = tuple(
-        guest(100 + n, f"guest{n}", ("one", "two")[n % 2], n % 3 == 0, ["a", f"t{n % 7}"]) for n in range(5000)
-    )
-    text = "@all,-@running,-@tag-t3," + ",".join(f"-guest{n}" for n in range(1, 600, 3)) + "," + "*a*" * 20
-    started = time.process_time()
+def test_a_selector_with_many_terms_grows_linearly_with_the_guests() -> None:
+    text = "@all,-@running,-@tag-t3," + ",".join(f"-guest{n}" for n in range(1, 90, 3)) + "," + "*a*" * 20
 
-    with pytest.raises(SelectorError):
-        chosen(text, many)
-    with pytest.raises(SelectorError):
-        chosen("guest12345", many)
-    assert len(chosen("@all,-@running", many)) == 3333
-    assert time.process_time() - started < 2
+    def operations(count: int) -> int:
+        many = tuple(
+            guest(100 + n, f"guest{n}", ("one", "two")[n % 2], n % 3 == 0, ["a", f"t{n % 7}"]) for n in range(count)
+        )
+
+        def select() -> None:
+            with pytest.raises(SelectorError):
+                chosen(text, many)
+            with pytest.raises(SelectorError):
+                chosen("guest12345", many)
+            assert len(chosen("@all,-@running", many)) == count * 2 // 3
+
+        return count_operations(select)
+
+    assert operations(1200) <= 12 * operations(120)
 
 
 # -- properties -----------------------------------------------------------------------------------------------------

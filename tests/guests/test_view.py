@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import json
-import time
 
 import pytest
 
@@ -12,6 +11,7 @@ from pvefleet.guests.guest_list import guest_list
 from pvefleet.guests.selector import parse
 from pvefleet.snapshots.checks import snapshot_list
 from tests.support.guest_world import GuestWorld
+from tests.support.operations import count_operations
 from tests.support.presented import fitting, present
 
 NOW = 1_795_231_264
@@ -168,21 +168,17 @@ def test_json_has_null_for_what_was_not_seen() -> None:
         assert json.loads(out.getvalue())["guests"][0][key] is None
 
 
-@pytest.mark.alone
-@pytest.mark.usefixtures("own_heap")
-def test_ten_thousand_snapshots_of_five_thousand_guests_are_printed_in_two_seconds(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    world = GuestWorld(3)
-    for number in range(5000):
-        world.vm(100 + number, "pve01", "parent: b\n" + snapshot("a", 99, description="one") + snapshot("b", 9, "a"))
-    facts = world.listing()
-    began = time.process_time()
+def test_printing_grows_linearly_with_the_guests(monkeypatch: pytest.MonkeyPatch) -> None:
+    def operations(guests: int) -> int:
+        world = GuestWorld(3)
+        for vmid in range(100, 100 + guests):
+            world.vm(vmid, "pve01", "parent: b\n" + snapshot("a", 99, description="one") + snapshot("b", 9, "a"))
+        facts = world.listing()
 
-    printed = text(snapshot_list(facts, parse("@all")), monkeypatch)
+        def show() -> None:
+            assert text(snapshot_list(facts, parse("@all")), monkeypatch).count("\n  a ") == guests
+            assert len(text(guest_list(facts, parse("@all")), monkeypatch).splitlines()) > guests
 
-    assert time.process_time() - began < 2
-    assert printed.count("\n  a ") == 5000
-    began = time.process_time()
-    assert len(text(guest_list(facts, parse("@all")), monkeypatch).splitlines()) > 5000
-    assert time.process_time() - began < 2
+        return count_operations(show)
+
+    assert operations(1000) <= 12 * operations(100)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from collections import defaultdict
 from pathlib import Path
 from random import Random
@@ -19,6 +18,7 @@ from pvefleet.ha.forecast import Fate, forecast
 from pvefleet.ha.ha_placement import followed
 from pvefleet.ha.node_choice import Load, Size, bonds
 from tests.support.ha_clusters import Case, foretold, made_up, view_of
+from tests.support.operations import count_operations
 
 GENUINE = json.loads((Path(__file__).parent / "genuine_placements.json").read_text())
 """Made-up clusters, and where ``PVE::HA::Manager`` of pve-ha-manager 5.2.0 has its guests in the end."""
@@ -130,23 +130,25 @@ def test_a_guest_that_is_to_be_off_is_left_on_a_node_that_is_drained_and_taken_a
     assert foretold(made | {"drained": [], "lost": ["n1"]})["vm:100"].fate is Fate.RECOVERED
 
 
-@pytest.mark.alone
-@pytest.mark.usefixtures("own_heap")
 @pytest.mark.parametrize("static", [False, True])
-def test_five_thousand_guests_on_thirty_two_nodes_take_less_than_a_second(static: bool) -> None:
+def test_the_forecast_grows_linearly_with_the_guests(static: bool) -> None:
     nodes = [f"n{number}" for number in range(32)]
-    made = case({f"vm:{1000 + at}": nodes[at % 32] for at in range(5000)}, nodes=0)
-    rules = [f"vm:{1000 + at},vm:{1001 + at}" for at in range(0, 5000, 5)]
-    made["rules"] = "".join(
-        f"resource-affinity: r{at}\n\taffinity {'negative' if at % 2 else 'positive'}\n\tresources {pair}\n\n"
-        for at, pair in enumerate(rules)
-    )
-    view = view_of(made | {"nodes": nodes})
-    sizes = {sid: Size(2, 2**32) for sid in made["resources"]}
-    load = Load(nodes[1:], {node: Size(64, 2**40) for node in nodes} if static else None, sizes)
-    began = time.process_time()
 
-    outcomes = forecast(view, bonds(view), load)
+    def operations(guests: int) -> int:
+        made = case({f"vm:{1000 + at}": nodes[at % 32] for at in range(guests)}, nodes=0)
+        rules = [f"vm:{1000 + at},vm:{1001 + at}" for at in range(0, guests, 5)]
+        made["rules"] = "".join(
+            f"resource-affinity: r{at}\n\taffinity {'negative' if at % 2 else 'positive'}\n\tresources {pair}\n\n"
+            for at, pair in enumerate(rules)
+        )
+        view = view_of(made | {"nodes": nodes})
+        sizes = {sid: Size(2, 2**32) for sid in made["resources"]}
+        load = Load(nodes[1:], {node: Size(64, 2**40) for node in nodes} if static else None, sizes)
 
-    assert time.process_time() - began < 1.0
-    assert sum(one.fate is Fate.RECOVERED for one in outcomes.values()) > 100
+        def predict() -> None:
+            outcomes = forecast(view, bonds(view), load)
+            assert sum(outcome.fate is Fate.RECOVERED for outcome in outcomes.values()) > guests // 50
+
+        return count_operations(predict)
+
+    assert operations(1600) <= 12 * operations(160)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import json
-import time
 
 import pytest
 
@@ -14,6 +13,7 @@ from pvefleet.facts.section import Section
 from pvefleet.ha.checks import ha_groups_report, ha_report, ha_rules_report, ha_summary
 from pvefleet.ha.view import ha_text
 from tests.support.ha_world import HaWorld
+from tests.support.operations import count_operations
 from tests.support.presented import before_next, fitting, present
 
 
@@ -212,45 +212,41 @@ def test_json_is_one_document_with_every_key_and_null_for_the_unknown() -> None:
     ]
 
 
-def thousand() -> HaWorld:
-    """A thousand guests on sixteen nodes, each in a rule or two."""
+def crowded(guests: int) -> HaWorld:
+    """Many guests on sixteen nodes, each in a rule or two."""
     world = HaWorld(16)
     names = list(world.nodes)
-    for at in range(1000):
+    for at in range(guests):
         world.add(f"vm:{1000 + at}", names[at % 16], comment="one of many")
-    for at in range(0, 1000, 2):
+    for at in range(0, guests, 2):
         world.resource_affinity(f"apart{at}", "negative", f"vm:{1000 + at},vm:{1001 + at}")
         world.node_affinity(f"on{at}", f"vm:{1000 + at}", "pve01,pve02")
     return world
 
 
-@pytest.mark.alone
-@pytest.mark.usefixtures("own_heap")
-def test_a_thousand_guests_take_less_than_two_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
-    look = thousand().look(Section.HA, Section.HA_HISTORY)
+def test_the_ha_report_grows_linearly_with_the_guests(monkeypatch: pytest.MonkeyPatch) -> None:
+    def operations(guests: int) -> int:
+        look = crowded(guests).look(Section.HA, Section.HA_HISTORY)
 
-    # The processor's time, not the wall's: other work on the machine is not ours.
-    began = time.process_time()
-    report = ha_report(assemble(look))
-    text(report, monkeypatch)
-    present(report, as_json=True, out=io.StringIO())
-    took = time.process_time() - began
+        def show() -> None:
+            report = ha_report(assemble(look))
+            text(report, monkeypatch)
+            present(report, as_json=True, out=io.StringIO())
+            assert len(report.services) == guests
 
-    assert len(report.services) == 1000
-    assert took < 2.0
+        return count_operations(show)
+
+    assert operations(500) <= 12 * operations(50)
 
 
-@pytest.mark.alone
-@pytest.mark.usefixtures("own_heap")
-def test_a_rule_over_a_thousand_guests_that_breaks_every_other_rule_stays_readable() -> None:
-    world = thousand()
-    world.resource_affinity("crowd", "positive", ",".join(f"vm:{1000 + at}" for at in range(1000)))
-    look = world.look(Section.HA, Section.HA_HISTORY)
+def test_a_rule_that_conflicts_with_every_other_rule_stays_readable_and_grows_linearly() -> None:
+    def operations(guests: int) -> int:
+        world = crowded(guests)
+        world.resource_affinity("crowd", "positive", ",".join(f"vm:{1000 + at}" for at in range(guests)))
+        look = world.look(Section.HA, Section.HA_HISTORY)
+        report = ha_report(assemble(look))
+        assert {row.verdict.value for row in report.rules} == {"ignored"}
+        assert max(len(reason) for row in report.rules for reason in row.reasons) < 200
+        return count_operations(lambda: ha_report(assemble(look)))
 
-    began = time.process_time()
-    report = ha_report(assemble(look))
-    took = time.process_time() - began
-
-    assert {row.verdict.value for row in report.rules} == {"ignored"}
-    assert max(len(reason) for row in report.rules for reason in row.reasons) < 200
-    assert took < 2.0
+    assert operations(500) <= 12 * operations(50)

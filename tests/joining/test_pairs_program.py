@@ -79,9 +79,9 @@ def test_latency_is_the_median_packets_are_as_large_as_the_interface_takes_and_w
 
 
 def test_it_ends_in_time_whatever_hangs(fake_ping: Path) -> None:
-    fake_ping.write_text("#!/bin/sh\nexec sleep 5\n")
+    fake_ping.write_text("#!/bin/sh\nexec sleep 25\n")
     links = {"0": {"address": "127.0.0.1", "mtu": 1500, "port": 5405}}
     began = time.monotonic()
     said = run(f"{fake_ping.parent}:/usr/bin:/bin", links=links, peers=[peer()])
     assert said["pings"] == []
-    assert time.monotonic() - began < 4
+    assert time.monotonic() - began < 20

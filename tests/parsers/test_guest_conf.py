@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import time
-
-import pytest
-
 from parsers import guest_conf
 from tests.parsers.cases import understood
+from tests.support.operations import count_operations
 
 FILE = next(case.text for case in understood("guest_conf") if "pve-9.2/guest_conf--snapshots" in str(case))
 
@@ -61,26 +58,9 @@ def test_descriptions_are_decoded() -> None:
     }
 
 
-@pytest.mark.alone
-def test_more_than_ten_megabytes_are_read_in_a_second() -> None:
-    texts = [FILE] * 100
-    size = sum(len(text.encode()) for text in texts)
-    fastest = min(_seconds(texts) for _ in range(5))
-    assert size / fastest > 10_000_000
-
-
-def test_four_times_as_many_snapshots_take_four_times_as_long_to_read() -> None:
-    def seconds(count: int) -> float:
+def test_parsing_grows_linearly_with_the_snapshots() -> None:
+    def operations(count: int) -> int:
         text = "".join(f"[s{at}]\nparent: s{at - 1}\nsnaptime: {at}\n" for at in range(1, count))
-        return min(_seconds([text]) for _ in range(3))
+        return count_operations(lambda: guest_conf.read(text))
 
-    # The square would be sixteen times.
-    assert seconds(8000) < 8 * seconds(2000)
-
-
-def _seconds(texts: list[str]) -> float:
-    # Processor time, not the clock on the wall: the machine may be busy with something else.
-    before = time.process_time()
-    for text in texts:
-        guest_conf.read(text)
-    return time.process_time() - before
+    assert operations(2000) <= 12 * operations(200)

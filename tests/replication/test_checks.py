@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import time
-
 import pytest
 
 from pvefleet.cluster.replication import JobState, NextRun
@@ -11,6 +9,7 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.replication.checks import (
     replication_report,
 )
+from tests.support.operations import count_operations
 from tests.support.replication_reading import codes, report_of, rows
 from tests.support.replication_world import DAY, HOUR, MINUTE, PREFIX, ReplicationWorld
 
@@ -316,33 +315,35 @@ def test_a_removal_is_a_note_at_first_and_a_warning_when_it_does_not_come_about(
     assert report.findings[0].message == "100-0 has waited to be removed for 20m or longer"
 
 
-@pytest.mark.alone
-@pytest.mark.usefixtures("own_heap")
-def test_a_thousand_jobs_on_sixteen_nodes_are_read_and_judged_well_under_three_seconds() -> None:
-    world = ReplicationWorld(16)
-    names = list(world.nodes)
+def test_the_replication_report_grows_linearly_with_the_jobs() -> None:
     kinds = ("*/15", "mon..fri 8..17:0/15", "22:00", "hourly", "*/5", "sat 3:00", "monthly")
     log = "\n".join(f"line {n}" for n in range(30)) + "\nend replication job"
-    for n in range(1000):
-        source, target = names[n % 16], names[(n + 1 + n // 16) % 16]
-        if source == target:
-            target = names[(n + 2) % 16]
-        failed = n % 10 == 0
-        world.job(
-            f"{1000 + n}-0",
-            target,
-            on=source,
-            schedule=kinds[n % len(kinds)],
-            synced=60 * (n % 90),
-            tried=30 if failed else None,
-            fails=3 if failed else 0,
-            error="no space left" if failed else "",
-            log=log,
-        )
-    began = time.process_time()
-    report = report_of(world)
-    seconds = time.process_time() - began
 
-    assert len(report.jobs) == 1000
-    assert sum(row.state is JobState.FAILING for row in report.jobs) == 100
-    assert seconds < 2.0
+    def operations(jobs: int) -> int:
+        world = ReplicationWorld(16)
+        names = list(world.nodes)
+        for n in range(jobs):
+            source, target = names[n % 16], names[(n + 1 + n // 16) % 16]
+            if source == target:
+                target = names[(n + 2) % 16]
+            failed = n % 10 == 0
+            world.job(
+                f"{1000 + n}-0",
+                target,
+                on=source,
+                schedule=kinds[n % len(kinds)],
+                synced=60 * (n % 90),
+                tried=30 if failed else None,
+                fails=3 if failed else 0,
+                error="no space left" if failed else "",
+                log=log,
+            )
+
+        def judge() -> None:
+            report = report_of(world)
+            assert len(report.jobs) == jobs
+            assert sum(row.state is JobState.FAILING for row in report.jobs) == jobs // 10
+
+        return count_operations(judge)
+
+    assert operations(500) <= 12 * operations(50)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import time
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -14,6 +14,8 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.guests.replication_jobs import JobSettings
 from pvefleet.replication.declared_jobs import Declaration
 from pvefleet.replication.replication_apply import ApplyJobs
+from tests.support.kill_points import KillPoints
+from tests.support.operations import count_operations
 from tests.support.replication_stage import cluster, commands, copied, jobs
 from tests.support.replication_world import ReplicationWorld
 from tests.support.stage import Killed, Process, Stage
@@ -173,10 +175,10 @@ def test_killed_in_the_middle_it_goes_on_with_what_is_left(tmp_path: Path) -> No
     def start(process: Process) -> None:
         runs.start(planned(process, ApplyJobs(asked)), process.site(), RUN)
 
-    calm = staged(tmp_path / "calm").process("one")
-    start(calm)
+    points = KillPoints(staged(tmp_path / "calm"))
+    start(points.process)
 
-    for moment in range(12, calm.moments, 11):
+    for moment in points.each(points.process.moments // 11):
         stage = staged(tmp_path / str(moment))
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=moment))
@@ -186,8 +188,8 @@ def test_killed_in_the_middle_it_goes_on_with_what_is_left(tmp_path: Path) -> No
             assert steps(plan(stage, *asked)) == [], moment
 
 
-def test_four_times_as_many_entries_take_about_four_times_as_long() -> None:
-    def seconds(count: int) -> float:
+def test_the_plan_grows_linearly_with_the_entries() -> None:
+    def operations(count: int) -> int:
         world = ReplicationWorld(3)
         for vmid in range(100, 100 + count):
             world.vm(vmid, "pve01", f"scsi0: local-zfs:vm-{vmid}-disk-0,size=4G\n")
@@ -196,10 +198,7 @@ def test_four_times_as_many_entries_take_about_four_times_as_long() -> None:
                 world.job(f"{vmid}-0", "pve02")
         asked = ApplyJobs(tuple(entry(str(vmid), *BOTH, schedule="*/5") for vmid in range(100, 100 + count)))
         facts = world.facts(*asked.reads)
-        began = time.process_time()
-        report = planning.plan(asked, facts, ()).report
-        took = time.process_time() - began
-        assert len(steps(report)) == count
-        return took
+        assert len(steps(planning.plan(asked, facts, ()).report)) == count
+        return count_operations(lambda: planning.plan(asked, replace(facts), ()))
 
-    assert seconds(1600) < 10 * max(seconds(400), seconds(400))
+    assert operations(400) <= 12 * operations(40)

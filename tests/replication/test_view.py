@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import json
-import time
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
@@ -26,6 +25,7 @@ from pvefleet.replication.checks import (
 from pvefleet.replication.replication_schedule import schedule_report
 from pvefleet.replication.schedule_text import parse
 from pvefleet.replication.view import summary_line
+from tests.support.operations import count_operations
 from tests.support.presented import fitting, present
 from tests.support.replication_world import DAY, HOUR, PREFIX, ReplicationWorld
 
@@ -219,16 +219,13 @@ def test_an_explanation_fits_its_terminal_and_its_schema(
     fits("replication.explain-schedule", explained(schedule))
 
 
-@pytest.mark.alone
-@pytest.mark.usefixtures("own_heap")
-def test_a_thousand_jobs_are_shown_well_under_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = ReplicationWorld(4)
-    for n in range(1000):
-        world.job(f"{1000 + n}-0", "pve02")
-    report = replication_report(world.replication())
+def test_printing_grows_linearly_with_the_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
+    def operations(jobs: int) -> int:
+        world = ReplicationWorld(4)
+        for n in range(jobs):
+            world.job(f"{1000 + n}-0", "pve02")
+        report = replication_report(world.replication())
+        assert text(report, monkeypatch).count("*/15") == jobs
+        return count_operations(lambda: text(report, monkeypatch))
 
-    began = time.process_time()
-    printed = text(report, monkeypatch)
-
-    assert printed.count("*/15") == 1000
-    assert time.process_time() - began < 1.0
+    assert operations(1000) <= 12 * operations(100)

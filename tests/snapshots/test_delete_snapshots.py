@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -18,9 +17,10 @@ from pvefleet.snapshots.delete_snapshots import DeleteSnapshots, PruneSnapshots
 from pvefleet.snapshots.retention import Keep
 from pvefleet.snapshots.snapshot_removal import Series
 from pvefleet.snapshots.snapshot_task import drop
+from tests.support.kill_points import KillPoints
+from tests.support.operations import count_operations
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
 from tests.support.stage import Killed, Process
-from tests.support.swept import moments
 from tests.support.takeover import take_up
 from tests.support.world import NOW
 
@@ -347,62 +347,49 @@ def test_of_many_that_go_only_the_one_that_a_disk_lacks_takes_force(tmp_path: Pa
     assert report.refusals == (f"SNT-W-0007:100/{names[2]}",)
 
 
-@pytest.mark.alone
-@pytest.mark.usefixtures("own_heap")
-def test_a_nights_pruning_of_a_hundred_thousand_snapshots_is_planned_within_a_second(tmp_path: Path) -> None:
-    """The whole plan, from the facts on: each of 1000 guests has 100, and loses the oldest."""
-    made = SnapshotWorld()
+def test_the_prune_plan_grows_linearly_with_the_guests(tmp_path: Path) -> None:
+    """Each guest has 10 snapshots and loses the oldest."""
     text, before = "", ""
-    for at in range(100):
+    for at in range(10):
         name = f"auto-{20260000 + at}-000000"
         text += f"\n[{name}]\n{before}snaptime: {1_700_000_000 + at * DAY}\n"
         before = f"parent: {name}\n"
-    for vmid in range(100, 1100):
-        made.vm(vmid, f"pve{vmid % 3 + 1:02d}", text)
-    procedure = prune(Keep(daily=99))
-    facts = staged(tmp_path / "stage", made).process("one").site().observe(procedure.reads)
+    procedure = prune(Keep(daily=9))
 
-    def seconds() -> float:
-        # What is worked out of facts is remembered: each plan has some of its own.
-        anew = replace(facts)
-        began = time.process_time()
-        plan = planning.plan(procedure, anew, ())
-        took = time.process_time() - began
-        assert len(plan.report.steps) == 1000
-        return took
+    def operations(guests: int) -> int:
+        made = SnapshotWorld()
+        for vmid in range(100, 100 + guests):
+            made.vm(vmid, f"pve{vmid % 3 + 1:02d}", text)
+        facts = staged(tmp_path / str(guests), made).process("one").site().observe(procedure.reads)
+        assert len(planning.plan(procedure, facts, ()).report.steps) == guests
+        # A copy of the facts has no cached results.
+        return count_operations(lambda: planning.plan(procedure, replace(facts), ()))
 
-    # The best of three: the others are of a machine that has more to do.
-    assert min(seconds() for _ in range(3)) < 1.0
+    assert operations(300) <= 12 * operations(30)
 
 
-@pytest.mark.usefixtures("own_heap")
-def test_four_times_as_many_snapshots_take_four_times_as_long_to_plan(tmp_path: Path) -> None:
-    """The whole plan, from the facts on: nothing in it compares each snapshot of a guest with each."""
-
-    def seconds(each: int) -> float:
+def test_the_prune_plan_grows_linearly_with_the_snapshots_of_a_guest(tmp_path: Path) -> None:
+    def operations(each: int) -> int:
         made = SnapshotWorld()
         text = "".join(f"\n[auto-{20260000 + at}-000000]\nsnaptime: {1_700_000_000 + at}\n" for at in range(each))
         for vmid in range(100, 105):
             made.vm(vmid, "pve01", text)
         procedure = prune(Keep(last=3))
         facts = staged(tmp_path / str(each), made).process("one").site().observe(procedure.reads)
-        began = time.process_time()
-        planning.plan(procedure, facts, ())
-        return time.process_time() - began
+        return count_operations(lambda: planning.plan(procedure, facts, ()))
 
-    # The square would be sixteen times.
-    assert seconds(2000) < 8 * seconds(500)
+    assert operations(500) <= 12 * operations(50)
 
 
 @pytest.mark.sweep
 @pytest.mark.parametrize("how", [runs.resume, runs.undo])
 def test_killed_at_any_moment_nothing_goes_that_was_not_meant(tmp_path: Path, how: Any) -> None:
     calm = staged(tmp_path / "calm", world(2))
-    undisturbed = calm.process("zero")
+    points = KillPoints(calm)
     procedure = prune(Keep(last=3))
-    runs.start(planned(undisturbed, procedure), undisturbed.site(), RUN)
+    runs.start(planned(points.process, procedure), points.process.site(), RUN)
 
-    for moment in moments(undisturbed.moments, 5):
+    for moment in points.each(5):
         stage = staged(tmp_path / f"killed-{moment}", world(2))
         process = stage.process("one", kill_at=moment)
         with pytest.raises(Killed):

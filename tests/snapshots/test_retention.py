@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from pvefleet.snapshots.retention import DatedSnapshot, Keep, day, month, to_delete, week
+from tests.support.operations import count_operations
 
 BERLIN = ZoneInfo("Europe/Berlin")
 DAY = 86400.0
-SECONDS = 1.0
 """More than twice what planning for 100,000 snapshots takes on a slow machine."""
 
 
@@ -141,13 +139,11 @@ def test_whatever_the_rules_the_newest_stays_and_pruning_again_takes_no_more(mom
     assert to_delete(left, keep, now=1_730_000_001, zone=BERLIN) == ()
 
 
-@pytest.mark.alone
-@pytest.mark.usefixtures("own_heap")
-def test_a_hundred_thousand_snapshots_are_planned_within_a_second() -> None:
-    series = taken(*range(1_700_000_000, 1_700_000_000 + 100 * 3600, 3600))
+def test_retention_grows_linearly_with_the_snapshots() -> None:
     keep = Keep(last=3, hourly=24, daily=7, weekly=4, monthly=12)
 
-    began = time.process_time()
-    for _ in range(1000):
-        to_delete(series, keep, now=1_730_000_000, zone=BERLIN)
-    assert time.process_time() - began < SECONDS
+    def operations(count: int) -> int:
+        series = taken(*range(1_700_000_000, 1_700_000_000 + count * 3600, 3600))
+        return count_operations(lambda: to_delete(series, keep, now=1_730_000_000, zone=BERLIN))
+
+    assert operations(1000) <= 12 * operations(100)

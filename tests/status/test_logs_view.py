@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import io
 import re
-import time
 
 import pytest
 
 from pvefleet.core.errors import ExitCode
 from pvefleet.status.logs_report import LogLine, LogSource, LogsReport
+from tests.support.operations import count_operations
 from tests.support.presented import present
 
 LONG = "host: 2 has no active links, " * 20
@@ -88,11 +88,9 @@ def test_none_is_said() -> None:
     assert out.getvalue().endswith("no messages of corosync\n")
 
 
-@pytest.mark.alone
-def test_a_hundred_thousand_are_printed_in_seconds() -> None:
-    many = report(*(LogLine(at, "pve1", "corosync", 6, f"message {at}") for at in range(100_000)))
-    start = time.process_time()
+def test_printing_grows_linearly_with_the_messages() -> None:
+    def operations(count: int) -> int:
+        many = report(*(LogLine(at, "pve1", "corosync", 6, f"message {at}") for at in range(count)))
+        return count_operations(lambda: present(many, as_json=False, out=io.StringIO()))
 
-    present(many, as_json=False, out=io.StringIO())
-
-    assert time.process_time() - start < 4
+    assert operations(2000) <= 12 * operations(200)

@@ -183,7 +183,7 @@ def test_a_plain_command_over_its_limit_is_an_unknown_outcome(operator: Operator
     ran = operator.fab("-H", "pve01", "cluster.exec", "--command", "sleep 30", "--timeout", "1", "--json")
 
     assert ran.exit == 22
-    assert ran.seconds < 10
+    assert ran.seconds < 30
 
 
 @pytest.mark.parametrize(

@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 import io
-import time
 from dataclasses import replace
-
-import pytest
 
 from pvefleet.core.finding import Finding
 from pvefleet.findings.catalogue import kind_of
 from pvefleet.views.console import console
 from pvefleet.views.findings import print_findings
 from pvefleet.views.translation import translator
+from tests.support.operations import count_operations
 
-SECONDS = 1.0
 """More than ten times what a thousand findings take."""
 
 
@@ -107,16 +104,18 @@ def test_another_language_tells_what_is_the_same_as_one_as_well() -> None:
     )
 
 
-@pytest.mark.alone
-@pytest.mark.usefixtures("own_heap")
-def test_a_thousand_of_a_kind_are_printed_at_once_and_in_a_few_lines() -> None:
-    many = different(1000)
-    began = time.process_time()
+def test_a_thousand_findings_of_a_kind_are_printed_in_a_few_lines() -> None:
+    printed = text(different(1000))
 
-    printed = text(many)
-
-    assert time.process_time() - began < SECONDS
     assert printed.startswith(
         "1000 warnings\nWARNING   n0, n1, n2, n3, n4, n5 and 994 more: link is slow  [LNK-W-0003]\n"
     )
     assert "and 992 more: --json shows all" in printed
+
+
+def test_printing_grows_linearly_with_the_findings() -> None:
+    def operations(count: int) -> int:
+        findings = different(count)
+        return count_operations(lambda: text(findings))
+
+    assert operations(300) <= 12 * operations(30)
