@@ -35,9 +35,10 @@ _KILLED = {
 
 # A deadline per example only measures how busy the machine is. CI looks at the same examples every time; elsewhere new
 # ones are tried and failures kept, and HYPOTHESIS_PROFILE=thorough is for a quiet night.
-settings.register_profile("here", deadline=None)
-settings.register_profile("ci", deadline=None, derandomize=True, print_blob=True)
-settings.register_profile("thorough", deadline=None, max_examples=5000, suppress_health_check=[HealthCheck.too_slow])
+_UNTIMED = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile("here", _UNTIMED)
+settings.register_profile("ci", _UNTIMED, derandomize=True, print_blob=True)
+settings.register_profile("thorough", _UNTIMED, max_examples=5000)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci" if IN_CI else "here"))
 
 # A job in the background of a shell is started with interrupts ignored; here they count as at a terminal.

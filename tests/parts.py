@@ -5,12 +5,13 @@
 
 Labs wait for corosync much of the time. What needs none runs beside them, with the processor time that they leave;
 unless it has limits in real seconds.
-Labs side by side can starve each other, and what has only their leavings more so: a test that fails in company is run
-again on its own, and that verdict counts.
+Labs side by side can starve each other, so a failed lab test is retried once on its own. The final summary names each
+test that passed only on that retry. In-memory tests are never retried.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import subprocess
@@ -36,8 +37,10 @@ _CLOCKED = "clocked and not lab and not alone"
 # Runs only while nobody else wants the processor, and writes down apart what has failed. Linux shares the processor
 # among sessions first, and each node of a lab has its own: so this is one, too, with the least share.
 _LAST = 'echo 19 >/proc/self/autogroup 2>/dev/null; exec chrt --idle 0 "$@"'
-_APART = ("-o", "cache_dir=.pytest_cache/beside", "-o", "timeout=600")
+_APART = ("-o", "cache_dir=.pytest_cache/beside", "-o", "timeout=3600")
 BESIDE = ("/bin/sh", "-c", _LAST, "beside", sys.executable, "-m", "pytest", *_APART)
+_LAST_FAILED = ".pytest_cache/v/cache/lastfailed"
+_TESTS_FAILED = 1
 
 
 @dataclass(frozen=True)
@@ -114,7 +117,7 @@ PARTS: tuple[Part, ...] = (
         + _system("rollback"),
     ),
     Part("the package, the single file and the agent", _system("package", "bundle", "agent")),
-    Part("a fault while a node is drained", _system("drain_faults"), BY_TEST),
+    Part("a fault while a node is drained", _system("drain_faults", "drain_slow_guests"), BY_TEST),
     Part(
         "drains, reboots and updates, also with Ceph",
         _system("maintenance", "maintenance_ceph", "moving_many", "site_power", "update"),
@@ -149,9 +152,9 @@ PARTS: tuple[Part, ...] = (
     ),
     Part(
         "runbooks for nodes that are lost, restored and replaced, by the tool and by paper",
-        _BOOKS,
+        _BOOKS + _system("lost_node_ha"),
         BY_TEST,
-        ("for_a_node",),
+        ("for_a_node", "lost_node_ha"),
     ),
     Part("runbooks for guests and storage, by the tool and by paper", _BOOKS, BY_TEST, ("for_guests",)),
     Part(
@@ -198,19 +201,27 @@ USUAL: tuple[Part, ...] = (
 """What every change waits for."""
 
 
-def run(part: Part) -> bool:
-    """Run a part; whether all is well."""
+def run(part: Part, retried: list[str]) -> bool:
+    """Run a part and return whether it passed. Add the lab tests that passed only on a retry to *retried*."""
     print(f"\n=== {part.proves}", flush=True)
-    pytest = [sys.executable, "-m", "pytest"]
-    if subprocess.run([*pytest, *part.argv], cwd=ROOT, check=False).returncode == 0:
-        return True
-    return part.on_labs and run_again(part)
+    pytest = [sys.executable, "-m", "pytest", *part.argv]
+    if not part.on_labs:
+        return subprocess.run(pytest, cwd=ROOT, check=False).returncode == 0
+    # Failures of earlier runs must be neither retried nor reported.
+    (ROOT / _LAST_FAILED).unlink(missing_ok=True)
+    code = subprocess.run(pytest, cwd=ROOT, check=False).returncode
+    if code != _TESTS_FAILED:
+        return code == 0
+    failed = _failed_tests()
+    code = subprocess.run([*pytest, "-n", "0", "--again"], cwd=ROOT, check=False).returncode
+    retried += sorted(failed - _failed_tests())
+    return code == 0
 
 
-def run_again(part: Part, *options: str) -> bool:
-    """Run on their own what tests of a part have failed; whether all is well."""
-    argv = [sys.executable, "-m", "pytest", *options, *part.argv, "-n", "0", "--again"]
-    return subprocess.run(argv, cwd=ROOT, check=False).returncode == 0
+def _failed_tests() -> set[str]:
+    """Return the tests that pytest has recorded as failed."""
+    record = ROOT / _LAST_FAILED
+    return set(json.loads(record.read_text())) if record.exists() else set()
 
 
 def run_beside(part: Part, running: list[subprocess.Popen[bytes]]) -> bool:
@@ -232,11 +243,12 @@ def run_all(parts: Sequence[Part]) -> bool:
     first = [part for part in parts if not part.patient and not part.timed]
     others = [part for part in parts if first and part.patient]
     running: list[subprocess.Popen[bytes]] = []
+    retried: list[str] = []
     with ThreadPoolExecutor(1) as beside:
         started = [(part, beside.submit(run_beside, part, running)) for part in others]
         try:
-            well = {part: run(part) for part in first}
-            well |= {part: done.result() or run_again(part, *_APART) for part, done in started}
+            well = {part: run(part, retried) for part in first}
+            well |= {part: done.result() for part, done in started}
         except BaseException:
             for _, later in started:
                 later.cancel()
@@ -244,7 +256,9 @@ def run_all(parts: Sequence[Part]) -> bool:
                 if one.poll() is None:
                     os.killpg(one.pid, signal.SIGTERM)
             raise
-    well |= {part: run(part) for part in parts if part not in well}
+    well |= {part: run(part, retried) for part in parts if part not in well}
+    for test in retried:
+        print(f"passed only on a retry: {test}")
     for part in parts:
         if not well[part]:
             print(f"failed: {part.proves}")

@@ -16,6 +16,7 @@ from pvefleet.agent import black_box_on_node
 from pvefleet.agent.black_box_on_node import MOST_BYTES, keep
 from pvefleet.agent.installation import IF_DUE, PROGRAM
 from pvefleet.facts.black_box import FOLDER
+from tests.support.waiting import HANGS
 
 
 @pytest.fixture
@@ -117,6 +118,6 @@ def test_it_is_due_after_five_minutes_or_a_new_membership_each_in_its_turn(
     for place in (FOLDER, "/var/lib/corosync", "/etc"):
         text = text.replace(place, str(box))
 
-    subprocess.run(["/bin/sh", "-c", text], check=True, timeout=30)
+    subprocess.run(["/bin/sh", "-c", text], check=True, timeout=HANGS)
 
     assert (box / "node.record").exists() is due

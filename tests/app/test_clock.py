@@ -31,6 +31,7 @@ def test_a_rolling_restart_goes_on(tmp_path: Path, jump: float) -> None:
     assert report.state is RunState.DONE
 
 
+@pytest.mark.clocked
 def test_seconds_go_up_evenly_whatever_the_clock_says(monkeypatch: pytest.MonkeyPatch) -> None:
     here = Environment({}, interactive=False)
     began = here.monotonic()

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.waiting import HANGS
+
 ROOT = Path(__file__).resolve().parents[2]
 HOSTS = """\
 [clusters.one.nodes.pve01]
@@ -122,7 +124,7 @@ def test_an_interrupt_before_the_task_runs_ends_with_130(tmp_path: Path, program
         assert ran.poll() is None
     ran.send_signal(signal.SIGINT)
 
-    _, said = ran.communicate(timeout=30)
+    _, said = ran.communicate(timeout=HANGS)
     os.close(writer)
     assert (ran.returncode, said) == (130, b"")
 
@@ -152,7 +154,7 @@ def test_a_user_without_a_name() -> None:
     program = """
 from pvefleet.fleet.environment import current
 from pvefleet.fleet.local import LocalNode
-print(current().user(), LocalNode("pve01").run(("sh", "-c", "echo $HOME"), timeout=5).text, end="")
+print(current().user(), LocalNode("pve01").run(("sh", "-c", "echo $HOME"), timeout=1800).text, end="")
 """
     ran = subprocess.run(
         [sys.executable, "-c", program], cwd=ROOT, env={}, user=54321, capture_output=True, text=True, check=False

@@ -14,13 +14,14 @@ from pvefleet.app.task_list import SUBJECTS, lists, task_list
 from pvefleet.core.errors import UsageError
 from tests.support.forked import pvefleet
 from tests.support.presented import present
+from tests.support.waiting import HANGS
 
 ROOT = Path(__file__).resolve().parents[2]
 WORDS = [name for name in ns.task_names if ns[name].positional]
 
 
 def helped(*argv: str) -> str:
-    ran = subprocess.run([sys.executable, *argv], cwd=ROOT, capture_output=True, text=True, timeout=60, check=False)
+    ran = subprocess.run([sys.executable, *argv], cwd=ROOT, capture_output=True, text=True, timeout=HANGS, check=False)
     assert (ran.returncode, ran.stderr) == (0, "")
     return ran.stdout
 
@@ -80,7 +81,7 @@ def test_a_list_that_there_is_not_is_answered_with_one_that_there_is() -> None:
 )
 def test_what_does_not_exist_is_answered_with_what_does(typed: tuple[str, ...], said: str) -> None:
     argv = [sys.executable, "-m", "pvefleet", *typed]
-    ran = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, timeout=60, check=False)
+    ran = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, timeout=HANGS, check=False)
 
     assert (ran.returncode, ran.stdout, ran.stderr) == (1, "", f"{said}\n")
 

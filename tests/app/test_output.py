@@ -21,6 +21,7 @@ from pvefleet.fleet.environment import current
 from pvefleet.status.execution_report import ExecReport
 from pvefleet.views.output import Output
 from tests.support.replication_world import ReplicationWorld
+from tests.support.waiting import HANGS
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -37,7 +38,7 @@ def replay(tmp_path_factory: pytest.TempPathFactory) -> str:
 
 def ran(*argv: str) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-m", "pvefleet", *argv]
-    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60, check=False)
+    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=HANGS, check=False)
 
 
 @pytest.mark.parametrize(

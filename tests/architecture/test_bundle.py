@@ -16,8 +16,9 @@ from parsers import guest_conf
 from pvefleet.agent import single_file
 from pvefleet.core.errors import UsageError
 from tests.support.package import ROOT
+from tests.support.waiting import HANGS
 
-pytestmark = pytest.mark.timeout(400)
+pytestmark = pytest.mark.timeout(3600)
 
 RECORDING = ROOT / "docs/recordings/pve02-dead"
 MOST_BYTES = 5_000_000
@@ -28,7 +29,7 @@ def made(folder: Path, **variables: str) -> Path:
     """Make the file as ``make bundle`` does."""
     file = folder / "pvefleet.pyz"
     argv = [sys.executable, ROOT / "setup/bundle.py", file]
-    subprocess.run(argv, cwd=folder, env=os.environ | variables, timeout=300, check=True)
+    subprocess.run(argv, cwd=folder, env=os.environ | variables, timeout=HANGS, check=True)
     return file
 
 
@@ -45,7 +46,7 @@ def ran(
     argv = [python, "-I", "-S", *(("-c", code) if code else (str(file),)), *typed]
     environment = {"PATH": "/usr/bin:/bin", "HOME": str(file.parent), "COLUMNS": "100"}
     done = subprocess.run(
-        argv, input=stdin, cwd=file.parent, env=environment, capture_output=True, text=True, timeout=60, check=False
+        argv, input=stdin, cwd=file.parent, env=environment, capture_output=True, text=True, timeout=HANGS, check=False
     )
     return done.returncode, done.stdout, done.stderr
 
@@ -89,7 +90,7 @@ def test_it_holds_python_alone_and_nothing_for_ssh(bundle: Path) -> None:
 def test_it_says_and_returns_what_fab_does_in_a_checkout(bundle: Path, typed: tuple[str, ...]) -> None:
     fab = [Path(sys.executable).with_name("fab"), *typed]
     environment = {"PATH": "/usr/bin:/bin", "HOME": str(bundle.parent), "COLUMNS": "100"}
-    theirs = subprocess.run(fab, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=60, check=False)
+    theirs = subprocess.run(fab, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=HANGS, check=False)
 
     code, out, err = ran(bundle, *typed)
 

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.package import ROOT, empty_environment, pip, site_packages, wheel
+from tests.support.waiting import HANGS
 
 RECORDING = ROOT / "docs/recordings/pve02-dead"
 STRANGERS = ("fabfile", "lab", "parsers", "tasks", "tests")
@@ -53,7 +54,7 @@ def ran(tool: Path, *argv: str, cwd: Path, home: Path, **variables: str) -> tupl
     """Run a command; return its exit code, standard output and error."""
     environment = {"PATH": f"{tool.parent}:/usr/bin:/bin", "HOME": str(home), "COLUMNS": "100", **variables}
     done = subprocess.run(
-        [tool, *argv], cwd=cwd, env=environment, capture_output=True, text=True, timeout=60, check=False
+        [tool, *argv], cwd=cwd, env=environment, capture_output=True, text=True, timeout=HANGS, check=False
     )
     return done.returncode, done.stdout, done.stderr
 
@@ -153,7 +154,7 @@ def test_a_checkout_has_the_command_too(tmp_path: Path) -> None:
 
 def test_the_source_package_makes_the_same_wheel(made: Path, tmp_path: Path) -> None:
     argv = [sys.executable, "-m", "hatchling", "build", "-t", "sdist", "-d", str(tmp_path)]
-    subprocess.run(argv, cwd=ROOT, capture_output=True, timeout=60, check=True)
+    subprocess.run(argv, cwd=ROOT, capture_output=True, timeout=HANGS, check=True)
     (source,) = tmp_path.glob("*.tar.gz")
 
     with zipfile.ZipFile(made) as ours, zipfile.ZipFile(wheel(tmp_path, source=source)) as again:

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.waiting import HANGS
+
 ROOT = Path(__file__).parents[2]
 
 SKIPS = """
@@ -57,7 +59,7 @@ def run_pytest(folder: Path, source: str, *options: str, **environment: str) -> 
         env=outside | environment,
         capture_output=True,
         text=True,
-        timeout=60,
+        timeout=HANGS,
         check=False,
     )
 

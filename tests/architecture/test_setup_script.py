@@ -13,6 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.waiting import HANGS
+
 ROOT = Path(__file__).parents[2]
 NOBODY = 65534
 
@@ -79,7 +81,7 @@ esac""",
             for path in (self.folder, *self.folder.rglob("*")):
                 os.chown(path, NOBODY, NOBODY, follow_symlinks=False)
         env = {"PATH": str(self.folder / "bin"), "TMPDIR": str(self.folder)}
-        return subprocess.run(argv, cwd=self.tree, env=env, capture_output=True, text=True, timeout=60, check=False)
+        return subprocess.run(argv, cwd=self.tree, env=env, capture_output=True, text=True, timeout=HANGS, check=False)
 
     @property
     def log(self) -> list[str]:
@@ -231,6 +233,6 @@ def test_the_interpreter_that_runs_this_passes_for_one_that_can_make_environment
     script = (ROOT / "setup/setup.sh").read_text()
     expression = script.split("can_make_venvs='")[1].split("'")[0]
     checked = subprocess.run(
-        [sys.executable, "-c", f"import importlib.util; assert {expression}"], timeout=60, check=False
+        [sys.executable, "-c", f"import importlib.util; assert {expression}"], timeout=HANGS, check=False
     )
     assert checked.returncode == 0

@@ -13,6 +13,8 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.version import Version
 
+from tests.support.waiting import HANGS
+
 ROOT = Path(__file__).parents[2]
 PRODUCT = ("fabfile", "parsers", "pvefleet", "lab", "tasks.py")
 
@@ -35,7 +37,7 @@ def tracked() -> list[Path]:
         cwd=ROOT,
         capture_output=True,
         text=True,
-        timeout=30,
+        timeout=HANGS,
         check=False,
     )
     if listing.returncode == 0:

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks import worlds
+from tests.support.waiting import HANGS
 
 FAB = Path(sys.executable).with_name("fab")
 
@@ -27,6 +28,6 @@ def test_a_large_cluster_is_one_in_small_too(task: str, record: Callable[[Path],
     record(tmp_path / "recording")
 
     command = [str(FAB), task, "--json", "--replay", str(tmp_path / "recording")]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=HANGS, check=False)
 
     assert done.returncode in (0, 4, 5), done.stderr

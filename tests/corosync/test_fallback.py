@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.corosync import fallback
+from tests.support.waiting import HANGS
 
 OLD, NEW, BACK = (f"totem {{\n  config_version: {n}\n  token: {t}\n}}\n" for n, t in ((3, 1), (4, 2), (5, 1)))
 
@@ -84,7 +85,7 @@ class Machine:
             "PATH=/usr/local/sbin": f"PATH={self.folder / 'shims'}:/usr/local/sbin",
         }.items():
             text = text.replace(genuine, str(here))
-        subprocess.run(["/bin/sh", "-c", text], timeout=60, check=False)
+        subprocess.run(["/bin/sh", "-c", text], timeout=HANGS, check=False)
 
     @property
     def files(self) -> tuple[str, str]:
@@ -189,5 +190,5 @@ def test_it_comes_at_its_time_whatever_becomes_of_the_clock(tmp_path: Path, by_c
 
 @pytest.mark.parametrize("text", [fallback._FIRE, fallback._STAGE, fallback._ARM, fallback._CANCEL])
 def test_the_scripts_are_plain_posix(text: str) -> None:
-    done = subprocess.run(["/bin/dash", "-n"], input=text, text=True, capture_output=True, timeout=10, check=False)
+    done = subprocess.run(["/bin/dash", "-n"], input=text, text=True, capture_output=True, timeout=HANGS, check=False)
     assert done.stderr == ""

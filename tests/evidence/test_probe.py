@@ -140,6 +140,7 @@ def listening(greeting: bytes, *, hang_up: str = "") -> Iterator[Endpoint]:
             client.close()
 
 
+@pytest.mark.clocked
 class TestTheScriptItself:
     @pytest.mark.parametrize(
         ("greeting", "hang_up", "sign", "why"),

@@ -5,8 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
+
 from pvefleet.facts.acme import SOURCES, STAGING, AcmeFacts, Plugin, acme
 from tests.support.sources import run
+
+pytestmark = pytest.mark.clocked
 
 ACCOUNT = f"""{{
    "account" : {{

@@ -18,6 +18,8 @@ from pvefleet.facts.observation import ProblemKind
 from tests.support.sources import run
 from tests.support.tls import write_self_signed
 
+pytestmark = pytest.mark.clocked
+
 
 @pytest.fixture
 def node(tmp_path: Path) -> Path:

@@ -5,11 +5,15 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
+
 from pvefleet.facts.database import SOURCES, Database, Written, database
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.sources import Alike, Answer, Answers
 from tests.support.disk import SECRET, fill
 from tests.support.sources import run
+
+pytestmark = pytest.mark.clocked
 
 
 def look(root: Path) -> tuple[Seen[Database], bytes]:

@@ -15,6 +15,7 @@ from pvefleet.facts.guest_configs import ConfigFiles, GuestFacts
 from pvefleet.facts.guest_marks import GuestMarks
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.sources import Answers, Source, compose, decode
+from tests.support.waiting import HANGS
 
 NONCE = "0123456789abcdef"
 WELL = Source("probe", "true", 2)
@@ -63,7 +64,7 @@ class Machine:
             ["/bin/sh", "-s", "--", NONCE],
             input=compose(placed, WELL).replace("PATH=", f"PATH={self.root}/bin:", 1).encode(),
             capture_output=True,
-            timeout=30,
+            timeout=HANGS,
             check=True,
         )
         return decode(done.stdout, NONCE)

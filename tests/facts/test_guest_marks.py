@@ -15,6 +15,7 @@ from pvefleet.facts.replication import STATE
 from pvefleet.facts.section import Section
 from pvefleet.facts.sources import Answer, Answers
 from tests.support.guest_world import GuestWorld
+from tests.support.waiting import HANGS
 
 LOCKED = """\
 #before the update
@@ -48,7 +49,7 @@ def marks(node: Path) -> GuestMarks:
     found = {}
     for source in guest_marks.SOURCES:
         shell = source.shell.replace("/etc/pve/local", str(node / "local")).replace(STATE, str(node / "state"))
-        done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, check=False, timeout=20)
+        done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, check=False, timeout=HANGS)
         found[source.name] = Answer(done.returncode, done.stdout, done.stderr)
     return guest_marks.guest_marks(Answers(found, 0.0, 0.0))
 

@@ -13,6 +13,7 @@ from pvefleet.facts import guests
 from pvefleet.facts.cluster_facts import GuestProcesses, LocalGuest, LocalGuests
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.sources import Answer, Answers
+from tests.support.waiting import HANGS
 
 SOCKETS = """\
 Num       RefCount Protocol Flags    Type St Inode Path
@@ -40,7 +41,7 @@ class Node:
                 "/proc/net/unix", str(self.sockets)
             )
             shell = shell.replace("/etc/pve/local", str(self.local))
-            done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, check=False, timeout=20)
+            done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, check=False, timeout=HANGS)
             text = done.stdout.replace(str(self.pids).encode(), b"/run/qemu-server")
             found[source.name] = Answer(done.returncode, text, done.stderr)
         return Answers(found, 0.0, 0.0)
@@ -73,7 +74,7 @@ def process() -> Iterator[Callable[..., int]]:
 
     yield start
     for one in started:
-        one.communicate(b"\n", timeout=20)
+        one.communicate(b"\n", timeout=HANGS)
 
 
 def test_a_virtual_machine_runs_where_its_pid_files_process_bears_its_number(

@@ -14,6 +14,7 @@ from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.section import Section
 from pvefleet.facts.sources import Answer, Answers
 from tests.support.ha_world import HaWorld
+from tests.support.waiting import HANGS
 
 LRM = json.dumps({"mode": "active", "results": {}, "state": "active", "timestamp": 1795232764})
 
@@ -31,7 +32,7 @@ def pve(tmp_path: Path) -> Path:
 def run(pve: Path) -> Answers:
     """Run the genuine fragment on *pve* in place of /etc/pve."""
     shell = next(source.shell for source in ha.SOURCES if source.name == "ha-files").replace("/etc/pve", str(pve))
-    done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, timeout=20, check=False)
+    done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, timeout=HANGS, check=False)
     return Answers({"ha-files": Answer(done.returncode, done.stdout, done.stderr)}, 0.0, 0.0)
 
 

@@ -12,6 +12,7 @@ import pytest
 from pvefleet.facts import recording
 from pvefleet.facts.section import Section
 from tests.support.replication_world import ReplicationWorld
+from tests.support.waiting import HANGS
 from tests.support.world import World, WorldNode
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -85,7 +86,7 @@ def test_a_status_of_32_nodes_takes_little_memory(tmp_path: Path) -> None:
         [sys.executable, "-c", MEASURE, fab, "cluster.status", "--json", "--replay", tmp_path / "rec"],
         cwd=ROOT,
         capture_output=True,
-        timeout=60,
+        timeout=HANGS,
         check=True,
     )
 

@@ -11,6 +11,7 @@ from pvefleet.facts import mentions
 from pvefleet.facts.mentions import Mention, Mentions
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.sources import Answer, Answers
+from tests.support.waiting import HANGS
 
 KEY = "AAAAB3NzaC1yc2E"
 
@@ -32,7 +33,7 @@ def pve(tmp_path: Path) -> Path:
 
 def read(pve: Path) -> Mentions:
     shell = mentions.SOURCES[0].shell.replace("/etc/pve", str(pve))
-    done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, timeout=20, check=False)
+    done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, timeout=HANGS, check=False)
     assert KEY.encode() not in done.stdout
     seen = mentions.mentions(answers("mentions", done.returncode, done.stdout))
     assert seen.value is not None, seen.problem

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.facts.health import NAMES
+from tests.support.waiting import HANGS
 
 # As the genuine one prints it: three lines for an address, the first of a name's with what the name stands for.
 _GETENT = """\
@@ -51,6 +52,6 @@ def test_each_name_is_told_with_its_addresses_or_without_any(
     shell = shell.replace("/proc/sys/kernel/hostname", str(hostname))
 
     path = {"PATH": f"{tmp_path}:/usr/bin:/bin"}
-    done = subprocess.run(["/bin/sh", "-c", shell], env=path, capture_output=True, text=True, check=True, timeout=20)
+    done = subprocess.run(["/bin/sh", "-c", shell], env=path, capture_output=True, text=True, check=True, timeout=HANGS)
 
     assert done.stdout == said

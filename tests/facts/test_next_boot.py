@@ -13,6 +13,8 @@ from pvefleet.facts.section import Section
 from tests.support.sources import run
 from tests.support.world import World
 
+pytestmark = pytest.mark.clocked
+
 OLD, NEW = "6.8.12-9-pve", "6.14.11-4-pve"
 
 

@@ -10,6 +10,8 @@ import pytest
 from pvefleet.facts.packages import SOURCES, PackageState, packages
 from tests.support.sources import run
 
+pytestmark = pytest.mark.clocked
+
 
 @pytest.fixture
 def node(tmp_path: Path) -> Path:

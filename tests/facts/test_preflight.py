@@ -11,6 +11,7 @@ from pvefleet.facts import preflight
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.preflight import ClusterFiles, PreflightFacts, SshKeys
 from pvefleet.facts.sources import Answer, Answers, Source
+from tests.support.waiting import HANGS
 
 OWN = ("ssh-keys", "cluster-files", "api-fingerprint", "free")
 """The fragments that read nothing but files; the others are native commands."""
@@ -36,7 +37,7 @@ class Machine:
         shell = source.shell
         for top in ("/etc/", "/root/", "/var/"):
             shell = shell.replace(top, f"{self.root}{top}")
-        done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, check=False, timeout=20)
+        done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, check=False, timeout=HANGS)
         return Answer(done.returncode, done.stdout, done.stderr)
 
     def said(self, name: str) -> str:
@@ -108,9 +109,9 @@ def test_the_certificate_that_pveproxy_serves_has_a_fingerprint(machine: Machine
         path.parent.mkdir(exist_ok=True)
         argv = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
         argv += ["-subj", f"/CN={name}", "-keyout", "/dev/null", "-out", str(path)]
-        subprocess.run(argv, check=True, capture_output=True, timeout=30)
+        subprocess.run(argv, check=True, capture_output=True, timeout=HANGS)
         argv = ["openssl", "x509", "-noout", "-fingerprint", "-sha256", "-in", str(path)]
-        return subprocess.run(argv, check=True, capture_output=True, text=True, timeout=30).stdout.strip()
+        return subprocess.run(argv, check=True, capture_output=True, text=True, timeout=HANGS).stdout.strip()
 
     own = certificate("pve-ssl.pem")
     assert own == f"sha256 Fingerprint={machine.facts().fingerprint.value}"

@@ -16,6 +16,7 @@ from pvefleet.facts.implied_storage import IMPLIED
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.replication import Process, ReplicationFacts
 from pvefleet.facts.sources import Source, compose, decode
+from tests.support.waiting import HANGS
 
 NONCE = "0123456789abcdef"
 WELL = Source("probe", "true", 2)
@@ -53,7 +54,7 @@ class Machine:
             ["/bin/sh", "-s", "--", NONCE],
             input=compose(placed, WELL).encode(),
             capture_output=True,
-            timeout=60,
+            timeout=HANGS,
             check=True,
         )
         assert done.stderr == b""

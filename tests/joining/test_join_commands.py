@@ -9,6 +9,7 @@ import pytest
 
 from pvefleet.engine.procedure import Command
 from pvefleet.joining.join_commands import accept_keys, forget_key
+from tests.support.waiting import HANGS
 
 BEFORE = "ssh-rsa AAAAone root@pve01\nssh-ed25519 AAAAours me@here\nssh-rsa AAAAtwo root@pve02\n"
 NEW = "ssh-rsa AAAAnew root@pve03"
@@ -33,7 +34,7 @@ class Cluster:
     def run(self, command: Command) -> int:
         argv = [word.replace("/etc/pve", str(self.root)) for word in command.argv]
         environment = {"PATH": f"{self.root / 'shims'}:/usr/bin:/bin"}
-        return subprocess.run(argv, capture_output=True, env=environment, timeout=20, check=False).returncode
+        return subprocess.run(argv, capture_output=True, env=environment, timeout=HANGS, check=False).returncode
 
     def left(self) -> list[str]:
         return sorted(path.name for path in self.keys.parent.iterdir())

@@ -16,6 +16,8 @@ from lab.spec import LabSpec
 from lab.state import BMC_USER, hosts_toml_text
 from tests.support.tls import write_self_signed
 
+pytestmark = pytest.mark.clocked
+
 SYSTEM = "/redfish/v1/Systems/1"
 RESET = f"{SYSTEM}/Actions/ComputerSystem.Reset"
 

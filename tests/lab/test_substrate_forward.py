@@ -10,6 +10,8 @@ import pytest
 
 from lab.forward import HELD_MOST, Forwarder, Route, _Side
 
+pytestmark = pytest.mark.clocked
+
 
 @pytest.fixture
 def inside() -> Iterator[socket.socket]:

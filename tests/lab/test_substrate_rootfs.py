@@ -14,6 +14,7 @@ import pytest
 
 from lab import host, rootfs
 from lab.errors import LabError
+from tests.support.waiting import HANGS
 
 TREE = Path(__file__).parents[2]
 GOOD = """#!/bin/sh
@@ -131,7 +132,7 @@ def test_what_a_killed_build_left_is_removed_by_the_next(recipe: Recipe, cache: 
     recipe.is_(SLOW)
     script = "from lab import rootfs; from pathlib import Path; import sys; rootfs.ensure('trixie', Path(sys.argv[1]))"
     killed = subprocess.Popen([sys.executable, "-c", script, str(cache)], cwd=TREE, start_new_session=True)
-    end = time.monotonic() + 20
+    end = time.monotonic() + HANGS
     while recipe.runs == 0:
         assert time.monotonic() < end
         time.sleep(0.02)

@@ -19,6 +19,7 @@ from pvefleet.snapshots.snapshot_task import drop, take
 from pvefleet.snapshots.unlock_guest import LEFT
 from tests.support.cut_short import trapped
 from tests.support.swept import moments
+from tests.support.waiting import HANGS
 
 SHUT = "unable to open file '/etc/pve/nodes/pve01/qemu-server/100.conf.tmp.1' - Permission denied"
 FOLDERS = {"qm": "qemu-server", "pct": "lxc"}
@@ -67,7 +68,7 @@ class NodeOfOne:
         if self.cut is not None and argv[0] == "/bin/sh":
             argv = ["bash", *argv[1:]]
             env |= {"DEPTH": "inner", "BASH_ENV": str(self.cut / "trap")}
-        return subprocess.run(argv, stdout=out, stderr=out, env=env, timeout=20, check=False).returncode
+        return subprocess.run(argv, stdout=out, stderr=out, env=env, timeout=HANGS, check=False).returncode
 
     def _begin(self, conf: str) -> None:
         self.conf.parent.mkdir(parents=True, exist_ok=True)

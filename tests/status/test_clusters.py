@@ -14,10 +14,11 @@ from pvefleet.status.command import list_clusters
 from tests.support.fleets import Wired, fleet_of
 from tests.support.presented import present
 from tests.support.replication_world import ReplicationWorld
+from tests.support.waiting import HANGS
 
 
 def test_each_has_a_line_and_all_are_read_at_once() -> None:
-    together = threading.Barrier(6, timeout=30)
+    together = threading.Barrier(6, timeout=HANGS)
 
     @dataclass
     class Waiting(Wired):

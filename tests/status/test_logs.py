@@ -122,6 +122,7 @@ def test_memory_does_not_follow_the_number_of_messages(as_json: bool) -> None:
         (f"echo '{row(NOW, 'up')}'; exit 124", [], "journalctl on pve01: exit status 124"),
     ],
 )
+@pytest.mark.clocked
 def test_how_journalctl_ended_is_known(journalctl: str, messages: list[str], error: str, tmp_path: Path) -> None:
     program = tmp_path / "journalctl"
     program.write_text(f"#!/bin/sh\n{journalctl}\n")

@@ -19,8 +19,9 @@ from pathlib import Path
 from select import select
 from typing import Any
 
+from tests.support.waiting import HANGS
+
 ROOT = Path(__file__).resolve().parents[2]
-_SECONDS = 120.0
 _idle: list[subprocess.Popen[str]] = []
 """Processes that have loaded it. Each runs one command line at a time."""
 
@@ -32,7 +33,7 @@ class Ran:
     err: str
 
 
-def run(*argv: str, env: Mapping[str, str], head: bool = False, seconds: float = _SECONDS) -> Ran:
+def run(*argv: str, env: Mapping[str, str], head: bool = False, seconds: float = HANGS) -> Ran:
     """Run a command line of ``fab`` or ``pvefleet``; with *head* its reader leaves after the first line."""
     try:
         loaded = _idle.pop()

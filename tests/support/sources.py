@@ -5,6 +5,7 @@ from __future__ import annotations
 import subprocess
 
 from pvefleet.facts.sources import Answers, Source, compose, decode
+from tests.support.waiting import HANGS
 
 NONCE = "0123456789abcdef"
 WELL = Source("probe", "true", 2)
@@ -14,7 +15,7 @@ def run(*sources: Source, probe: Source = WELL) -> Answers:
     """Return what *sources* answer here."""
     script = compose(sources, probe)
     done = subprocess.run(
-        ["/bin/sh", "-s", "--", NONCE], input=script.encode(), capture_output=True, timeout=30, check=True
+        ["/bin/sh", "-s", "--", NONCE], input=script.encode(), capture_output=True, timeout=HANGS, check=True
     )
     assert done.stderr == b""
     return decode(done.stdout, NONCE)

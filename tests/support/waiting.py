@@ -7,8 +7,8 @@ from collections.abc import Callable
 from typing import TypeVar
 
 T = TypeVar("T")
-HANGS = 300
-"""Seconds after which a script of a stage counts as hung: beside labs it may get no processor for half a minute."""
+HANGS = 1800
+"""Seconds after which a process of an in-memory test counts as hung. Beside the labs it may starve for minutes."""
 
 
 def last_of(ask: Callable[[], T], fits: Callable[[T], object], seconds: float) -> T:

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.waiting import HANGS
+
 ROOT = Path(__file__).resolve().parents[2]
 
 
@@ -16,7 +18,9 @@ def read_by_nobody(*argv: str) -> tuple[int, str]:
     reader, writer = os.pipe()
     os.close(reader)
     try:
-        ran = subprocess.run(argv, cwd=ROOT, stdout=writer, stderr=subprocess.PIPE, text=True, timeout=60, check=False)
+        ran = subprocess.run(
+            argv, cwd=ROOT, stdout=writer, stderr=subprocess.PIPE, text=True, timeout=HANGS, check=False
+        )
     finally:
         os.close(writer)
     return ran.returncode, ran.stderr

@@ -221,6 +221,7 @@ def test_without_a_terminal_a_run_of_many_steps_tells_of_tenths_and_failures(fai
     assert lines[-1].startswith("100 of 100 steps")
 
 
+@pytest.mark.clocked
 def test_about_how_long_the_rest_takes_is_said_once_a_part_is_through() -> None:
     out = io.StringIO()
     bar = Bar(console(out, 100))
