@@ -8,6 +8,7 @@ from typing import TypedDict
 
 from pvefleet.cluster.membership import conf_of_record, membership
 from pvefleet.cluster.overload import adjust_for_overload
+from pvefleet.cluster.unread_sources import timeout_findings
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -29,14 +30,22 @@ class Common(TypedDict):
 
 
 def common(
-    facts: ClusterFacts, findings: Iterable[Finding], *, read: int | None = None, unclear: bool = False
+    facts: ClusterFacts,
+    findings: Iterable[Finding],
+    *,
+    read: int | None = None,
+    unclear: bool = False,
+    complete: bool = False,
 ) -> Common:
     """Return what a report about *facts* has in common with all others.
 
     Args:
         read: how many nodes said what the report is about; None: all that answered.
         unclear: was output not understood, though no finding says so?
+        complete: *findings* already cover the sources that timed out, as far as the operator has asked for them.
     """
+    findings = tuple(findings)
+    findings += () if complete else tuple(timeout_findings(facts, findings))
     found = by_severity(_not_kept_once((*_not_recorded(facts), *adjust_for_overload(facts, findings))))
     read = len(facts.seen) if read is None else read
     return {

@@ -26,6 +26,7 @@ class Drain(Procedure[Emptied]):
     """Empty a node, and leave it in maintenance. The options are those of :class:`Wish`."""
 
     name: ClassVar[str] = "node.drain"
+    depends_on: ClassVar[tuple[str, ...]] = ("quorum", "version", "guest_processes")
     reads: ClassVar[frozenset[Section]] = READS
     premise_type: ClassVar[type[Emptied]] = Emptied
     stops_all: ClassVar[bool] = False

@@ -74,6 +74,7 @@ class Reboot(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "node.reboot"
+    depends_on: ClassVar[tuple[str, ...]] = ("quorum", "version", "guest_processes")
     reads: ClassVar[frozenset[Section]] = READS | ceph_steps.READS | {Section.NEXT_BOOT}
     premise_type: ClassVar[type[Premise]] = Premise
     members_alone: ClassVar[bool] = True

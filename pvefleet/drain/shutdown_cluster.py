@@ -87,6 +87,7 @@ class ShutdownCluster(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "cluster.shutdown"
+    depends_on: ClassVar[tuple[str, ...]] = ("version", "guest_processes")
     reads: ClassVar[frozenset[Section]] = READS
     premise_type: ClassVar[type[Premise]] = Premise
     members_alone: ClassVar[bool] = True

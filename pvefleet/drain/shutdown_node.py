@@ -27,6 +27,7 @@ class Shutdown(Procedure[Emptied]):
     """Empty a node and switch it off. The options are those of :class:`pvefleet.drain.reboot_nodes.Reboot`."""
 
     name: ClassVar[str] = "node.shutdown"
+    depends_on: ClassVar[tuple[str, ...]] = ("quorum", "version", "guest_processes")
     reads: ClassVar[frozenset[Section]] = READS | ceph_steps.READS
     premise_type: ClassVar[type[Emptied]] = Emptied
     members_alone: ClassVar[bool] = True

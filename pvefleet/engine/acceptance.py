@@ -10,6 +10,9 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.findings.catalogue import singly
 from pvefleet.findings.failover import TARGET_NOT_VERIFIED
+from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD
+
+_ABOUT_A_SLOW_SOURCE = (TARGET_NOT_VERIFIED, REQUIRED_SOURCE_UNREAD)
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +78,6 @@ def weigh(findings: Sequence[Finding], accepts: Sequence[Accept], *, always: Col
             left.append(finding)
     # A slow source may answer on the next read. Accepting its silence is then no mistake.
     useless = tuple(
-        accept for accept in accepts if accept not in (*used, *forbidden) and accept.code != TARGET_NOT_VERIFIED
+        accept for accept in accepts if accept not in (*used, *forbidden) and accept.code not in _ABOUT_A_SLOW_SOURCE
     )
     return Weighed(tuple(taken), tuple(left), useless, tuple(forbidden))

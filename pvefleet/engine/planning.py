@@ -4,20 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 from pvefleet.cluster import identity
 from pvefleet.cluster.run import PlannedStep, PlanReport
+from pvefleet.cluster.unread_sources import plan_findings
 from pvefleet.cluster.verdict import Verdict, first_unmet
-from pvefleet.core.errors import Refused
+from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.finding import Finding
 from pvefleet.engine.acceptance import Accept, require_fit, weigh
 from pvefleet.engine.observations import Looks
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD
 
 _PATIENCE = 4.0
 """Seconds for which a plan waits for what may come right by itself: a link that missed an answer is back by then."""
 _PAUSE = 0.5
+_UNREAD = (REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD)
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,8 +45,21 @@ class Planned:
 
 def about(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept]) -> tuple[Accept, ...]:
     """Return those of *accepts* that are about *procedure*, where they were given for several changes."""
-    findings = tuple(procedure.findings(facts))
+    findings = _findings(procedure, facts)
     return tuple(one for one in accepts if any(one.covers(finding) for finding in findings))
+
+
+def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, ...]:
+    """Return the findings about sources that timed out, followed by the procedure's own."""
+    unread = partial(plan_findings, facts, required=procedure.depends_on, for_safety=procedure.safety_depends_on)
+    try:
+        own = tuple(procedure.findings(facts))
+    except (Refused, UsageError) as error:
+        # An error such as "no such guest" proves nothing while the list of guests is unread.
+        if blocking := next((finding for finding in unread(()) if finding.code in _UNREAD), None):
+            raise Refused(f"refused, nothing was changed: {blocking.message}", hint="fab cluster.check") from error
+        raise
+    return (*unread(own), *own)
 
 
 def plan_calmly(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept], looks: Looks) -> Planned:
@@ -57,7 +75,7 @@ def plan_calmly(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequenc
 
 def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept]) -> Planned:
     """Return the plan that *procedure* makes of *facts*; raise UsageError for an accept that does not fit."""
-    findings = (*identity.identity_findings(facts), *procedure.findings(facts))
+    findings = (*identity.identity_findings(facts), *_findings(procedure, facts))
     weighed = weigh(findings, accepts, always=identity.CODES)
     require_fit(weighed)
     # What speaks against one guest keeps that guest, and never the others.
@@ -76,7 +94,8 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
     except Refused as refused:
         refusals.append(refused.message)
         way_out = way_out or refused.hint
-    passing = False
+    # A source that timed out once may answer on the next poll.
+    passing = any(finding.code in _UNREAD for finding in weighed.refusing)
     if not refusals:
         shut = _first_gates(lanes, facts)
         # Where each lane is a matter of its own, one that cannot begin keeps no other from it.

@@ -192,6 +192,13 @@ class Procedure(ABC, Generic[P]):
     reads: ClassVar[Reads]
     """What findings and premise look at, beyond the base facts."""
 
+    depends_on: ClassVar[tuple[str, ...]] = ()
+    """Attributes of ``NodeFacts``, such as ``ha.watchdog``, without which the plan may be wrong although no check of
+    the procedure refuses it. If one timed out on any node, the plan is refused until the operator accepts that."""
+
+    safety_depends_on: ClassVar[tuple[str, ...]] = ()
+    """The same for attributes without which the plan could lose data. A timeout cannot be accepted."""
+
     premise_type: ClassVar[type[Any]]
     """The dataclass that :meth:`premise` returns."""
 

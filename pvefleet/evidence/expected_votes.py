@@ -193,6 +193,8 @@ class RestoreExpected(Procedure[RestorePremise]):
         configured, timers = expected.configured_votes(facts), cluster_timers(facts)
         if configured is None or timers is None:
             raise Refused("no node says which votes the nodelist has")
+        if not expected.present(facts):
+            raise Refused("could not read the corosync membership on any node", hint="fab cluster.status")
         return RestorePremise(expected.present(facts), configured, timers.rejoin)
 
     def lanes(self, premise: RestorePremise) -> Iterator[Lane]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, fields, is_dataclass
 from enum import StrEnum
 from typing import Any, Generic, TypeVar
@@ -59,3 +59,12 @@ def observations_in(record: object) -> Iterator[Seen[Any]]:
     elif is_dataclass(record):
         for field in fields(record):
             yield from observations_in(getattr(record, field.name))
+
+
+def observations_at(record: object, paths: Iterable[str]) -> Iterator[Seen[Any]]:
+    """Yield the observations at these attribute paths, such as ``ha.files``; a section that was not read has none."""
+    for path in paths:
+        found = record
+        for name in filter(None, path.split(".")):
+            found = None if found is None else getattr(found, name)
+        yield from observations_in(found)

@@ -314,6 +314,7 @@ class Switchover(_Migrating):
     """Migrate guests to where their copies are, after these were brought up to date."""
 
     name: ClassVar[str] = "guest.switchover"
+    depends_on: ClassVar[tuple[str, ...]] = ("replication.states",)
     mode: ClassVar[MigrationMode] = MigrationMode.SWITCHOVER
 
     @property
@@ -327,6 +328,7 @@ class Failback(_Migrating):
     """Bring guests home to a node that has returned."""
 
     name: ClassVar[str] = "guest.failback"
+    depends_on: ClassVar[tuple[str, ...]] = ("replication.states",)
     mode: ClassVar[MigrationMode] = MigrationMode.FAILBACK
     nobody: ClassVar[str] = (
         "no guest elsewhere waits to come home to {to}: none has a replication job there that a failover has left "

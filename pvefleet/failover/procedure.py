@@ -69,6 +69,8 @@ class Failover(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "guest.failover"
+    depends_on: ClassVar[tuple[str, ...]] = ("quorum",)
+    safety_depends_on: ClassVar[tuple[str, ...]] = ("replication.jobs",)
     reads: ClassVar[frozenset[Section]] = frozenset(
         {
             Section.GUESTS,

@@ -26,3 +26,19 @@ SOURCE_NOT_KEPT = Kind(
     "the sources that a later version or another command reads. Results that depend on these sources are unknown.",
     "The nodes know it: fab cluster.status",
 )
+
+REQUIRED_SOURCE_UNREAD = Kind(
+    "OUT-W-0004",
+    "a source that the plan depends on timed out",
+    "Without this source the plan may lack steps or contain wrong ones.",
+    "Run the command again, or add --accept OUT-W-0004=REASON to continue without the source. To see why it timed "
+    "out: fab cluster.check",
+    acceptable=True,
+)
+
+SAFETY_SOURCE_UNREAD = Kind(
+    "OUT-E-0005",
+    "a source that the plan needs to protect data timed out",
+    "Without this source the plan could omit a step that prevents the loss of data.",
+    "Run the command again. To see why the source timed out: fab cluster.check",
+)

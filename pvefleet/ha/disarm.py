@@ -62,6 +62,7 @@ class DisarmHa(_SwitchHa):
     """Disarm HA. *mode* is what becomes of its guests meanwhile: ``freeze`` or ``ignore``."""
 
     name: ClassVar[str] = "ha.disarm"
+    depends_on: ClassVar[tuple[str, ...]] = ("version",)
 
     mode: str = "freeze"
 

@@ -248,6 +248,7 @@ class DisableGuests(_ManageGuests):
     """Have HA keep its hands off guests: they go on as they are, and keep their options and rules."""
 
     name: ClassVar[str] = "ha.disable"
+    depends_on: ClassVar[tuple[str, ...]] = ("guest_processes",)
 
     @property
     def afterwards(self) -> tuple[str, ...]:
@@ -270,6 +271,7 @@ class EnableGuests(_ManageGuests):
     """Have HA look again after guests that it ignores: running ones stay on, and stopped ones off."""
 
     name: ClassVar[str] = "ha.enable"
+    depends_on: ClassVar[tuple[str, ...]] = ("guest_processes",)
 
     def title(self, names: str) -> str:
         """Return what is done."""

@@ -107,6 +107,7 @@ class SetUpQdevice(_QdeviceChange):
     """Give the cluster the vote of a QNetd server; *install* what is missing for it, on the nodes and on the server."""
 
     name: ClassVar[str] = "cluster.qdevice-setup"
+    depends_on: ClassVar[tuple[str, ...]] = ("conf_running_file",)
 
     install: bool = False
 
@@ -172,6 +173,7 @@ class RemoveQdevice(_QdeviceChange):
     """
 
     name: ClassVar[str] = "cluster.qdevice-remove"
+    depends_on: ClassVar[tuple[str, ...]] = ("qdevice",)
 
     purge_host: bool = False
 

@@ -92,6 +92,7 @@ class RollbackGuest(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "snapshot.rollback"
+    depends_on: ClassVar[tuple[str, ...]] = ("guest_processes",)
     reads: ClassVar[frozenset[Section]] = frozenset(
         {Section.GUEST_CONFIGS, Section.GUESTS, Section.HA, Section.REPLICATION, Section.ZFS, Section.VOLUMES, *READS}
     )

@@ -9,6 +9,7 @@ from pvefleet.cluster import ceph_health
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.overload import adjust_for_overload
 from pvefleet.cluster.report_fields import by_severity, common
+from pvefleet.cluster.unread_sources import timeout_findings
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -60,12 +61,13 @@ def check_report(
         *certificate_findings(facts),
     ]
     # Several checks read the same source, and each reports its failure.
-    found = list(dict.fromkeys(adjust_for_overload(facts, [*found, *source_findings(facts)])))
+    found += source_findings(facts)
+    found = list(dict.fromkeys(adjust_for_overload(facts, [*found, *timeout_findings(facts, found)])))
     asked_for = _once(selected(facts, members, found, only) if only else found)
     open_, waived = _apply(by_severity(asked_for), [one for one in waivers if one.expires >= facts.taken_at[:10]])
     used = {id(one.waiver) for one in waived}
     return CheckReport(
-        **common(facts, open_),
+        **common(facts, open_, complete=True),
         only=tuple(only),
         waived=waived,
         idle_waivers=tuple(waiver for waiver in waivers if id(waiver) not in used) if not only else (),

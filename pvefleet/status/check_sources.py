@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
 
 from pvefleet.cluster.membership import Membership, in_no_cluster
 from pvefleet.cluster.node_health import unanswered
 from pvefleet.cluster.quorum import corosync_findings
 from pvefleet.cluster.reach import unread_nodes
+from pvefleet.cluster.unread_sources import FROM_COROSYNC
 from pvefleet.core.finding import Finding
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.observation import ProblemKind, Seen, observations_in
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.observation import ProblemKind, observations_at
 from pvefleet.findings.pmxcfs import PMXCFS_HANGS, PMXCFS_NOT_RUNNING
 
 _CONFIG = ("conf_running_file", "conf_cluster_file")
@@ -47,23 +47,21 @@ AREAS: Mapping[str, tuple[str, ...]] = {
 }
 """For each area, the attributes of :class:`NodeFacts` that its checks read. The empty path stands for all of them."""
 
-_FROM_COROSYNC = ("quorum", "links", "reach", "cmap", "qdevice", "health.knet")
-
 
 def source_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the failures of the sources that no other check reports."""
     for node in facts.seen:
-        yield from unanswered(node, _read(node, ("room.storages", "preflight.free", "preflight.interfaces")))
+        yield from unanswered(node, observations_at(node, ("room.storages", "preflight.free", "preflight.interfaces")))
         # A missing certificate has its own finding.
-        signed = _read(node, ("certificates.signed",))
+        signed = observations_at(node, ("certificates.signed",))
         yield from unanswered(node, (seen for seen in signed if seen.kind is ProblemKind.TIMED_OUT))
-        yield from unanswered(node, _read(node, ("ceph.daemons",)))
+        yield from unanswered(node, observations_at(node, ("ceph.daemons",)))
     with_ceph = [node for node in facts.seen if node.ceph and node.ceph.daemons.value]
     for path in ("ceph.status", "ceph.osds", "ceph.noout_by"):
         # Every monitor in quorum gives the same answer, so one answer is enough.
-        if all(seen.problem for node in with_ceph for seen in _read(node, (path,))):
+        if all(seen.problem for node in with_ceph for seen in observations_at(node, (path,))):
             for node in with_ceph:
-                yield from unanswered(node, _read(node, (path,)))
+                yield from unanswered(node, observations_at(node, (path,)))
 
 
 def selected(
@@ -74,11 +72,11 @@ def selected(
     causes = {(finding.code, finding.subject) for finding in unread_nodes(facts, members) if paths}
     failures: set[Finding] = set()
     for node in facts.seen:
-        failed = [seen for seen in _read(node, paths) if seen.problem]
+        failed = [seen for seen in observations_at(node, paths) if seen.problem]
         if any(seen.kind is ProblemKind.SKIPPED or seen is node.pmxcfs for seen in failed):
             causes |= {(PMXCFS_HANGS, node.name), (PMXCFS_NOT_RUNNING, node.name)}
             failed.append(node.pmxcfs)
-        if not in_no_cluster(node) and any(seen in failed for seen in _read(node, _FROM_COROSYNC)):
+        if not in_no_cluster(node) and any(seen in failed for seen in observations_at(node, FROM_COROSYNC)):
             causes |= {(cause.code, node.name) for cause in corosync_findings(facts) if cause.subject == node.name}
         failures.update(unanswered(node, failed))
     return [
@@ -86,12 +84,3 @@ def selected(
         for finding in findings
         if finding.code.startswith(tuple(only)) or finding in failures or (finding.code, finding.subject) in causes
     ]
-
-
-def _read(node: NodeFacts, paths: Sequence[str]) -> Iterator[Seen[Any]]:
-    """Yield the observations at these attribute paths; a section that was not read has none."""
-    for path in paths:
-        record: object = node
-        for name in filter(None, path.split(".")):
-            record = None if record is None else getattr(record, name)
-        yield from observations_in(record)

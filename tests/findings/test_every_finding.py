@@ -52,6 +52,7 @@ AREAS = frozenset(
 
 OF_CHANGES: frozenset[str] = frozenset(
     {"ACM-W-0001", "GST-I-0014", "HAV-W-0033", "HAV-W-0034", "HAV-W-0035", "HAV-E-0036", "HAV-I-0037", "SIT-I-0006"}
+    | {"HAV-W-0042", "OUT-W-0004", "OUT-E-0005"}
 )
 """Codes of these areas that a change raises; only those without a case come from nothing else."""
 
@@ -583,7 +584,19 @@ def snapshot(name: str, more: str = "", at: float = NOW - HOUR) -> str:
     return f"\n[{name}]\ncores: 1\n{more}snaptime: {int(at)}\n"
 
 
+def recovered_from_pve03(world: ReplicationWorld) -> None:
+    world.kill("pve03")
+    world.job("102-0", "pve01", on="pve01", source="pve03")
+
+
+def overloaded(world: World) -> None:
+    world["pve02"].load = "2 37.77 36 99.10 0.00"
+    world["pve02"].delays = {"pmxcfs": 999.0}
+
+
 CASES = (
+    Case("NOD-W-0015", of_status, three, overloaded),
+    Case("REP-W-0027", of_replication, replicated, recovered_from_pve03),
     Case("NOD-E-0001", of_status, three, lambda world: world.kill("pve02")),
     Case("NOD-W-0002", of_status, three, unreached(UnreachableReason.TIMEOUT)),
     Case("NOD-E-0003", of_status, three, unreached(UnreachableReason.HOST_KEY_CHANGED)),

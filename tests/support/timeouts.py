@@ -1,0 +1,99 @@
+"""Lets one source at a time time out, on one node and on all, for any command that reads facts in memory."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field, replace
+from random import Random
+from typing import Any
+
+import pytest
+
+from pvefleet.core.finding import Finding
+from pvefleet.core.node import Node
+from pvefleet.facts import cluster
+from pvefleet.facts.cluster import FactsScript, NodeReading
+from pvefleet.facts.section import Section
+from pvefleet.facts.sources import Answer
+from tests.support import stage
+
+_SAMPLE = 3
+_UNREAD = ("OUT-W-0002", "OUT-W-0004", "OUT-E-0005", "PMX-E-0002", "COR-E-0002", "RBK-W-0001", "RBK-E-0002")
+
+
+@dataclass(frozen=True)
+class Timeout:
+    """A source that times out on some nodes."""
+
+    source: str
+    nodes: tuple[str, ...]
+
+    def __str__(self) -> str:
+        return f"{self.source} on {','.join(self.nodes)}"
+
+
+@dataclass
+class Timeouts:
+    """Stands between the product and the nodes of a cluster that does not change.
+
+    Attributes:
+        sources: the nodes that have been asked for each source so far.
+        current: the timeout that is in effect.
+        sample_seed: selects a sample of the timeouts; None takes all of them.
+    """
+
+    sample_seed: str | None = None
+    sources: dict[str, dict[str, None]] = field(default_factory=dict)
+    current: Timeout | None = None
+
+    def install(self, monkeypatch: pytest.MonkeyPatch) -> Timeouts:
+        read_node, readings = cluster.read_node, dict[tuple[str, str], NodeReading]()
+
+        def read(node: Node, asked: FactsScript, **options: Any) -> NodeReading:
+            key = (node.name, asked.script)
+            if key not in readings:
+                readings[key] = read_node(node, asked, **options)
+            if self.current is None:
+                for source in (asked.probe, *asked.sources):
+                    self.sources.setdefault(source.name, {})[node.name] = None
+            elif node.name in self.current.nodes:
+                return _timed_out(readings[key], asked, self.current.source)
+            return readings[key]
+
+        monkeypatch.setattr(cluster, "read_node", read)
+        # A stage reuses the facts of a cluster that has not changed.
+        monkeypatch.setattr(stage, "facts_of", lambda world, sections: world.facts(*(sections or {Section.BASE})))
+        return self
+
+    def each(self) -> Iterator[Timeout]:
+        """Let each source that has been read so far time out: on each node in turn, and on all nodes."""
+        timeouts = list(
+            dict.fromkeys(
+                Timeout(source, some)
+                for source, nodes in sorted(self.sources.items())
+                for some in (*((node,) for node in sorted(nodes)), tuple(sorted(nodes)))
+            )
+        )
+        assert timeouts, "the command has read no source"
+        if self.sample_seed is not None:
+            timeouts = Random(self.sample_seed).sample(timeouts, min(_SAMPLE, len(timeouts)))
+        for timeout in timeouts:
+            self.current = timeout
+            yield timeout
+        self.current = None
+
+
+def names_an_unread_source(findings: Iterable[Finding]) -> bool:
+    """Check that one of *findings* reports a source that did not answer."""
+    return any(finding.code in _UNREAD for finding in findings)
+
+
+def _timed_out(reading: NodeReading, asked: FactsScript, name: str) -> NodeReading:
+    answers = dict(reading.answers.by_name)
+    if name in answers:
+        answers[name] = Answer(124, b"", b"")
+    if name == asked.probe.name:
+        answers |= {
+            source.name: Answer(None, b"", b"", skipped=True) for source in asked.sources if source.needs_pmxcfs
+        }
+    return replace(reading, answers=replace(reading.answers, by_name=answers))

@@ -1,0 +1,101 @@
+"""A source that times out leaves a plan unchanged, or the plan names the source and is refused."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from pvefleet.core.errors import ExitCode, PvefleetError
+from pvefleet.core.finding import Finding
+from pvefleet.engine import planning
+from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.site import Site
+from tests.released.changes import CHANGES, Change
+from tests.support.timeouts import Timeout, Timeouts, names_an_unread_source
+
+
+@dataclass(frozen=True)
+class Result:
+    """What a plan amounts to. The node that runs a cluster-wide command does not matter."""
+
+    exit_code: ExitCode
+    content: object
+    findings: tuple[Finding, ...] = ()
+    error: str = ""
+
+
+def planned(change: Change, site: Site, *accepts: Accept) -> Result:
+    try:
+        report = planning.plan(change.procedure, site.observe(change.procedure.reads), accepts).report
+    except PvefleetError as error:
+        return Result(error.exit_code, error.message, error=error.message)
+    steps = [(step.id, [command.partition(": ")[2] for command in step.commands]) for step in report.steps]
+    content = (steps, report.guests, report.confirmation, report.diff, report.idle, report.refusals)
+    return Result(report.exit_code, content, report.findings)
+
+
+def is_honest(result: Result, complete: Result) -> bool:
+    if result.content == complete.content:
+        return True
+    says_unknown = names_an_unread_source(result.findings) or re.search("timed out|not read", result.error)
+    return result.exit_code == ExitCode.REFUSED and bool(says_unknown)
+
+
+@pytest.mark.parametrize("dead_node", [False, True], ids=["healthy", "dead node"])
+@pytest.mark.parametrize("name", CHANGES)
+def test_a_timeout_never_gives_a_different_plan(name: str, dead_node: bool, tmp_path: Path, timeouts: Timeouts) -> None:
+    change = CHANGES[name]
+    stage = change.stage(tmp_path)
+    if dead_node:
+        stage.world.kill(list(stage.world.nodes)[-1])
+    site = stage.process("one").site()
+    complete = planned(change, site)
+
+    wrong = {
+        str(timeout): result for timeout in timeouts.each() if not is_honest(result := planned(change, site), complete)
+    }
+
+    assert wrong == {}, complete
+
+
+def with_timeout(name: str, timeout: Timeout, folder: Path, timeouts: Timeouts, *accepts: Accept) -> Result:
+    site = CHANGES[name].stage(folder).process("one").site()
+    timeouts.current = timeout
+    return planned(CHANGES[name], site, *accepts)
+
+
+def codes(result: Result) -> list[str]:
+    return [finding.code for finding in result.findings if finding.code.startswith("OUT")]
+
+
+def test_a_shutdown_is_refused_while_it_is_unknown_which_guests_run(tmp_path: Path, timeouts: Timeouts) -> None:
+    result = with_timeout("cluster.shutdown", Timeout("guest-processes", ("pve02",)), tmp_path, timeouts)
+
+    assert (result.exit_code, codes(result)) == (ExitCode.REFUSED, ["OUT-W-0004"])
+
+
+def test_the_operator_can_accept_a_source_that_timed_out(tmp_path: Path, timeouts: Timeouts) -> None:
+    accept = Accept("OUT-W-0004", "", "the battery is running out")
+
+    result = with_timeout("cluster.shutdown", Timeout("pveversion", ("pve02",)), tmp_path, timeouts, accept)
+
+    assert result.exit_code == ExitCode.OK
+
+
+def test_a_source_that_the_plan_does_not_depend_on_is_only_named(tmp_path: Path, timeouts: Timeouts) -> None:
+    result = with_timeout("guest.failover", Timeout("links", ("pve03",)), tmp_path, timeouts)
+
+    assert (result.exit_code, codes(result)) == (ExitCode.OK, ["OUT-W-0002"])
+
+
+def test_a_failover_without_the_replication_jobs_cannot_be_accepted(tmp_path: Path, timeouts: Timeouts) -> None:
+    timeout = Timeout("replication-cfg", ("pve01", "pve03"))
+
+    refused = with_timeout("guest.failover", timeout, tmp_path / "a", timeouts)
+    accepted = with_timeout("guest.failover", timeout, tmp_path / "b", timeouts, Accept("OUT-E-0005", "", "hurry"))
+
+    assert (refused.exit_code, codes(refused)) == (ExitCode.REFUSED, ["OUT-E-0005"])
+    assert accepted.error == "OUT-E-0005 cannot be accepted"

@@ -1,0 +1,123 @@
+"""A source that times out leaves a report or a runbook unchanged, or the result names the source and is not OK."""
+
+from __future__ import annotations
+
+import json
+import re
+from dataclasses import dataclass, replace
+from functools import lru_cache, partial
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from fabfile import ns
+from pvefleet.core.errors import ExitCode, PvefleetError
+from pvefleet.core.finding import Finding
+from pvefleet.fleet.environment import Environment
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.runbooks import command as runbook_command
+from pvefleet.views.plain import document
+from tests.support.drain_stage import with_ceph
+from tests.support.fleets import fleet_of
+from tests.support.timeouts import Timeouts, names_an_unread_source
+
+OTHER_SOURCES = {"cluster.logs"}
+"""Reports that do not read facts."""
+PER_RUNBOOK = {"runbook.show", "runbook.print"}
+OPTIONS: dict[str, dict[str, Any]] = {
+    "ha.what-if": {"lost": "pve02"},
+    "snapshot.config": {"guest": "130", "name": "before"},
+}
+REPORTS = sorted(name for name in ns.task_names if ns[name].reads and name not in OTHER_SOURCES | PER_RUNBOOK)
+RUNBOOKS = sorted(path.stem for path in (Path(__file__).parents[2] / "runbooks").glob("*.md") if "." not in path.stem)
+on_both_clusters = pytest.mark.parametrize("dead_node", [False, True], ids=["healthy", "dead node"])
+
+
+@dataclass(frozen=True)
+class Result:
+    exit_code: ExitCode
+    content: Any
+    findings: tuple[Finding, ...] = ()
+    error: str = ""
+
+    @property
+    def summary(self) -> str:
+        return f"exit {self.exit_code}: {self.error or [finding.code for finding in self.findings]}"
+
+
+def cluster(state: Path, *, dead_node: bool) -> Fleet:
+    """Return a cluster with Ceph, HA, replication and a snapshot, in which pve02 may be dead."""
+    world = with_ceph()
+    world.guest(120, {"pve03": 60}, "memory: 128\nonboot: 1\n", node="pve02")
+    world.vm(130, "pve01", "memory: 128\nparent: before\n\n[before]\nmemory: 64\nsnaptime: 1700000000\n")
+    if dead_node:
+        world.kill("pve02")
+    return replace(fleet_of(world), environment=Environment({"PVEFLEET_STATE": str(state)}, False))
+
+
+def reported(task: str, fleet: Fleet, **options: Any) -> Result:
+    try:
+        report = ns[task].body(SimpleNamespace(fleet=fleet), **options)
+    except PvefleetError as error:
+        return Result(error.exit_code, error.message, error=error.message)
+    return Result(
+        report.exit_code, without_clock(json.loads("".join(document(report)))), tuple(getattr(report, "findings", ()))
+    )
+
+
+def without_clock(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {key: without_clock(item) for key, item in value.items() if key not in ("taken_at", "seconds")}
+    return [without_clock(item) for item in value] if isinstance(value, list) else value
+
+
+def is_honest(result: Result, complete: Result) -> bool:
+    if (result.exit_code, result.content) == (complete.exit_code, complete.content):
+        return True
+    says_unknown = names_an_unread_source(result.findings) or re.search(r"\bRBK-|timed out", result.error)
+    return bool(says_unknown) and result.exit_code >= (ExitCode.REFUSED if result.error else ExitCode.WARNING)
+
+
+@on_both_clusters
+@pytest.mark.parametrize("task", REPORTS)
+def test_a_timeout_never_gives_a_different_report(
+    task: str, dead_node: bool, tmp_path: Path, timeouts: Timeouts
+) -> None:
+    run = partial(reported, task, cluster(tmp_path, dead_node=dead_node), **OPTIONS.get(task, {}))
+    complete = run()
+    assert not complete.error
+
+    results = {str(timeout): run() for timeout in timeouts.each()}
+
+    assert {name: result.summary for name, result in results.items() if not is_honest(result, complete)} == {}
+
+
+@on_both_clusters
+def test_a_timeout_never_gives_a_different_runbook(
+    dead_node: bool, tmp_path: Path, timeouts: Timeouts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Covers runbook.print and runbook.run too: all three fill a runbook in by the same function."""
+    fleet, checked = cluster(tmp_path, dead_node=dead_node), runbook_command.checked
+    poll = lru_cache(maxsize=2)(lambda _timeout, sections: checked(fleet, *sections))
+    monkeypatch.setattr(runbook_command, "checked", lambda _fleet, *sections: poll(timeouts.current, sections))
+
+    def filled(name: str) -> Result:
+        try:
+            report = runbook_command.show(fleet, name, settings=(), language="en")
+        except PvefleetError as error:
+            return Result(error.exit_code, error.message, error=error.message)
+        return Result(report.exit_code, (report.runbook, report.refusal, report.next_command))
+
+    complete = {name: filled(name) for name in RUNBOOKS}
+    assert not any(result.error for result in complete.values())
+
+    wrong = [
+        f"{name}: {timeout}"
+        for timeout in timeouts.each()
+        for name in RUNBOOKS
+        if not is_honest(filled(name), complete[name])
+    ]
+
+    assert wrong == []
