@@ -8,6 +8,7 @@ from enum import StrEnum
 
 from pvefleet.cluster.report import ClusterReport
 from pvefleet.core.errors import ExitCode
+from pvefleet.core.finding import Finding
 
 
 class JobState(StrEnum):
@@ -241,6 +242,7 @@ class ReplicationLogReport:
     here: str
     logs: tuple[LogRow, ...]
     exit_code: ExitCode
+    findings: tuple[Finding, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from pvefleet.cluster.node_health import unanswered
+from pvefleet.core.errors import SourceUnread
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen, observations_at, observations_in
@@ -33,6 +34,13 @@ def timeout_findings(facts: ClusterFacts, findings: Sequence[Finding]) -> Iterat
         yield from (finding for finding in unexplained if finding not in reported)
 
 
+def require_read(facts: ClusterFacts, *paths: str) -> None:
+    """Raise SourceUnread if a source at one of these attribute paths of :class:`NodeFacts` timed out."""
+    for path in paths:
+        if unread := _unread(facts, path):
+            raise SourceUnread(f"the report depends on {_describe(unread)}", hint="fab cluster.check")
+
+
 def plan_findings(
     facts: ClusterFacts, findings: Sequence[Finding], *, required: Sequence[str], for_safety: Sequence[str]
 ) -> Iterator[Finding]:
@@ -48,8 +56,7 @@ def plan_findings(
     for path in dict.fromkeys((*for_safety, *required, *_SHARED, *([_GUEST_LIST] if uses_guests else []))):
         if unread := _unread(facts, path):
             kind = SAFETY_SOURCE_UNREAD if path in for_safety else REQUIRED_SOURCE_UNREAD
-            nodes = ", ".join(dict.fromkeys(node.name for node, _ in unread))
-            yield kind.finding(path, f"the plan depends on {unread[0][1].source}, which timed out on {nodes}")
+            yield kind.finding(path, f"the plan depends on {_describe(unread)}")
             blocking.update(finding for node, seen in unread for finding in unanswered(node, (seen,)))
     others = dict.fromkeys(timeout_findings(facts, findings))
     yield from (replace(finding, acceptable=False) for finding in others if finding not in blocking)
@@ -61,6 +68,10 @@ def _unread(facts: ClusterFacts, path: str) -> list[tuple[NodeFacts, Seen[Any]]]
     if path in (*_SHARED, _GUEST_LIST) and any(seen.problem is None for _, seen in found):
         return []
     return [(node, seen) for node, seen in found if _timed_out(node, seen)]
+
+
+def _describe(unread: Sequence[tuple[NodeFacts, Seen[Any]]]) -> str:
+    return f"{unread[0][1].source}, which timed out on {', '.join(dict.fromkeys(node.name for node, _ in unread))}"
 
 
 def _timed_out(node: NodeFacts, seen: Seen[Any]) -> bool:

@@ -71,6 +71,12 @@ class Refused(PvefleetError):
     exit_code = ExitCode.REFUSED
 
 
+class SourceUnread(Refused):
+    """A report cannot be made, because a source that it depends on was not read."""
+
+    exit_code = ExitCode.WARNING
+
+
 class NotNow(Refused):
     """Refused for a reason that passes: another change is under way, or the cluster changed while this one began."""
 

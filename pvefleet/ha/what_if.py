@@ -13,6 +13,7 @@ from pvefleet.cluster.quorum import quorum_row
 from pvefleet.cluster.reach import unread_nodes
 from pvefleet.cluster.report_fields import common
 from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.unread_sources import require_read
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.words import size
@@ -55,6 +56,7 @@ def what_if(facts: ClusterFacts, supposed: Supposition) -> WhatIfReport:
     members = membership(facts)
     now = then = ha_view(facts, members)
     if facts.seen and (now.resources is None or now.available is None):
+        require_read(facts, "ha.files", "quorum", "members")
         raise Refused("what is under HA, and which nodes it uses, was not read")
     aliases = {node.pve_name: node.name for node in facts.nodes}
     lost, drained = (

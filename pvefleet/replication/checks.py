@@ -25,6 +25,7 @@ from pvefleet.cluster.replication import (
     ReplicationSummary,
 )
 from pvefleet.cluster.report_fields import by_severity, cluster_name, common
+from pvefleet.cluster.unread_sources import require_read, timeout_findings
 from pvefleet.cluster.unreplicated import power_on_findings
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.core.finding import Finding
@@ -157,6 +158,7 @@ def log_owner(facts: ClusterFacts, job: str) -> str | None:
     known = {one.id: one for one in view.jobs}
     kept = {name for owner in view.owners.values() for name in owner.logs or {}}
     if job not in known and job not in kept:
+        require_read(facts, "replication.jobs")
         names = ", ".join(sorted(known)[:12]) or "none"
         raise UsageError(f"there is no replication job {job!r}", hint=f"jobs: {names}")
     holders = (owner.name for owner in view.owners.values() if job in (owner.logs or {}))
@@ -177,8 +179,9 @@ def replication_log(facts: ClusterFacts, *, job: str = "", whole: Sequence[str] 
         names = [job]
     logs = tuple(_log(view, name, whole, one=bool(job)) for name in names)
     unseen = job and logs[0].end is LogEnd.NOT_SEEN
-    code = ExitCode.NO_NODE_READ if not facts.seen or unseen else ExitCode.OK
-    return ReplicationLogReport(cluster_name(facts), facts.taken_at, facts.here, logs, code)
+    unread = tuple(dict.fromkeys(timeout_findings(facts, ())))
+    code = ExitCode.NO_NODE_READ if not facts.seen or unseen else ExitCode.WARNING if unread else ExitCode.OK
+    return ReplicationLogReport(cluster_name(facts), facts.taken_at, facts.here, logs, code, unread)
 
 
 def _log(view: ReplicationView, job: str, whole: Sequence[str] | None, *, one: bool) -> LogRow:

@@ -23,6 +23,7 @@ from pvefleet.cluster.replication import (
 )
 from pvefleet.core.errors import ExitCode
 from pvefleet.views.console import indented, print_led
+from pvefleet.views.findings import print_findings
 from pvefleet.views.heading import print_heading, print_lines, print_wrong
 from pvefleet.views.rows import Cell, Column, print_rows
 from pvefleet.views.words import age, count
@@ -203,12 +204,15 @@ _END_WORD = {
 def print_logs(report: ReplicationLogReport, console: Console) -> None:
     """Print each log under its job, in the words and the local time of its node."""
     if not report.logs:
-        unread = report.exit_code is ExitCode.NO_NODE_READ
+        unread = report.exit_code is not ExitCode.OK
         console.print(Text("replication.cfg was not read." if unread else "There are no replication jobs."))
     for number, log in enumerate(report.logs):
         if number:
             console.print()
         _print_log(log, console)
+    if report.findings:
+        console.print()
+        print_findings(report.findings, console, well="")
 
 
 def _print_log(log: LogRow, console: Console) -> None:

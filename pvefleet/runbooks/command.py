@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 from pvefleet.app.consent import read_accepts
 from pvefleet.cluster.report_fields import cluster_name, common
-from pvefleet.core.errors import ExitCode, Refused, UsageError
+from pvefleet.core.errors import Refused, SourceUnread, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.engine.acceptance import require_fit, weigh
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -28,12 +28,6 @@ from pvefleet.views.translation import _, translator
 from pvefleet.wizards.command import spoken
 
 _MOST = 8
-
-
-class IncompleteRunbook(Refused):
-    """A runbook cannot be shown or printed, because a source that it depends on was not read."""
-
-    exit_code = ExitCode.WARNING
 
 
 def list_runbooks(fleet: Fleet, language: str) -> RunbookListReport:
@@ -147,7 +141,7 @@ def show(
 ) -> RunbookReport:
     """Return one runbook for this cluster."""
     look = replace(looked_at(fleet, name, settings, language), accept=accept)
-    report = look.report(look.resolved(), IncompleteRunbook)
+    report = look.report(look.resolved(), SourceUnread)
     return replace(report, next_command=report.next_command.replace(f" {look.runbook.name}", f" {name}", 1))
 
 
@@ -165,6 +159,6 @@ def paper(
         cluster=cluster_name(look.facts),
         taken_at=look.facts.taken_at,
         nodes=tuple(NodeAddresses(one.pve, one.login, tuple(one.links.values()), one.bmc) for one in nodes),
-        copies=tuple(look.filled(copy, IncompleteRunbook) for copy in every),
+        copies=tuple(look.filled(copy, SourceUnread) for copy in every),
         notes=look.notes,
     )

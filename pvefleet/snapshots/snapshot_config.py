@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from parsers.guest_conf import Options
 from pvefleet.cluster.report_fields import cluster_name
+from pvefleet.cluster.unread_sources import require_read
 from pvefleet.core.errors import UsageError
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.snapshots.report import SnapshotConfigReport
@@ -18,6 +19,7 @@ _OWN = re.compile(r"snaptime|parent|snapstate|vmstate|running(?:machine|cpu|-net
 
 def snapshot_config(facts: ClusterFacts, selector: str, name: str, *, diff: bool) -> SnapshotConfigReport:
     """Return the report of ``snapshot.config``; with *diff* what going back would change."""
+    require_read(facts, "guests_owned", "guests.files")
     guest = only(facts, selector)
     snapshot = next((one for one in guest.conf.snapshots if one.name == name), None) if guest.conf else None
     if guest.conf is None or snapshot is None:

@@ -14,8 +14,9 @@ from lab.client import Lab
 from lab.launch import free_block
 from lab.spec import LabSpec
 from pvefleet.app.own_commands import OwnCommands
+from pvefleet.core.errors import SourceUnread
 from pvefleet.fleet.environment import Environment
-from pvefleet.runbooks.command import IncompleteRunbook, list_runbooks, looked_at, paper
+from pvefleet.runbooks.command import list_runbooks, looked_at, paper
 from pvefleet.runbooks.lab_command import RehearsalLab, lab_in
 from pvefleet.runbooks.paper_view import paper as printed
 from pvefleet.runbooks.rehearse_command import Broken, broken, faults, is_new, rehearse_on
@@ -86,7 +87,7 @@ class Rehearsal:
                 settings = [f"{one.name}={one.value}" for one in look.resolved(rehearsing=True).settings if one.value]
                 try:
                     report = paper(fleet, self.name, settings=settings, language="en")
-                except IncompleteRunbook as error:
+                except SourceUnread as error:
                     unread = [error.message]
                     continue
             if not (unread := [*look.notes, *report.notes]):

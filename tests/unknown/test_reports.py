@@ -77,7 +77,7 @@ def is_honest(result: Result, complete: Result) -> bool:
     if (result.exit_code, result.content) == (complete.exit_code, complete.content):
         return True
     says_unknown = names_an_unread_source(result.findings) or re.search(r"\bRBK-|timed out", result.error)
-    return bool(says_unknown) and result.exit_code >= (ExitCode.REFUSED if result.error else ExitCode.WARNING)
+    return bool(says_unknown) and result.exit_code >= ExitCode.WARNING
 
 
 @on_both_clusters
