@@ -232,8 +232,9 @@ def migrate(c, guest, to):
 def relocate(c, guest, to):
     """Have HA move a guest while it is off.
 
-    HA shuts it down, after 60 s by force, and starts it on the other node. For
-    machines that cannot go live; all else is as with ha.migrate.
+    HA shuts the guest down and starts it on the other node. A VM is stopped by
+    force after 60 s; a container is not. Use this for VMs that cannot migrate
+    live. Everything else is as with ha.migrate.
     Exit codes: 0 done, 2 not under HA, 3 refused, 21 it has not gone.
 
       fab ha.relocate 100 pve03

@@ -106,7 +106,7 @@ def test_a_machine_with_snapshots_fails_to_go_live_as_was_said_and_goes_without_
     argv = ("ha.migrate", "100", "pve02")
     code, lines, _ = Changing(operator.hosts, tmp_path, *argv, "--accept", "DRN-W-0009=to see", "--yes").end()
     assert (code, running(lab)[100]) == (21, "pve01"), lines[-1:]
-    assert "HA has left vm:100 on pve01" in lines[-1]["steps"][0]["why"]
+    assert "VM 100 is running on pve01, expected running on pve02" in lines[-1]["steps"][0]["why"]
 
     assert lab.exec("pve01", ["sh", "-c", "qm delsnapshot 100 pre-upgrade && qm delsnapshot 100 base"])[0] == 0
     operator.change(tmp_path, *argv)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
@@ -22,6 +21,7 @@ from pvefleet.views.plain import document
 from tests.support.drain_stage import with_ceph
 from tests.support.fleets import fleet_of
 from tests.support.timeouts import Timeouts, names_an_unread_source
+from tests.support.world import NOW
 
 OTHER_SOURCES = {"cluster.logs"}
 """Reports that do not read facts."""
@@ -47,6 +47,12 @@ class Result:
         return f"exit {self.exit_code}: {self.error or [finding.code for finding in self.findings]}"
 
 
+@pytest.fixture(autouse=True)
+def fixed_clock(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Environment, "clock", lambda _self: NOW)
+    monkeypatch.setattr(Environment, "timestamp", lambda _self: "2026-11-21T03:21:04Z")
+
+
 def cluster(state: Path, *, dead_node: bool) -> Fleet:
     """Return a cluster with Ceph, HA, replication and a snapshot, in which pve02 may be dead."""
     world = with_ceph()
@@ -62,15 +68,7 @@ def reported(task: str, fleet: Fleet, **options: Any) -> Result:
         report = ns[task].body(SimpleNamespace(fleet=fleet), **options)
     except PvefleetError as error:
         return Result(error.exit_code, error.message, error=error.message)
-    return Result(
-        report.exit_code, without_clock(json.loads("".join(document(report)))), tuple(getattr(report, "findings", ()))
-    )
-
-
-def without_clock(value: Any) -> Any:
-    if isinstance(value, dict):
-        return {key: without_clock(item) for key, item in value.items() if key not in ("taken_at", "seconds")}
-    return [without_clock(item) for item in value] if isinstance(value, list) else value
+    return Result(report.exit_code, "".join(document(report)), tuple(getattr(report, "findings", ())))
 
 
 def is_honest(result: Result, complete: Result) -> bool:
