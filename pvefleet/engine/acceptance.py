@@ -12,7 +12,8 @@ from pvefleet.findings.catalogue import singly
 from pvefleet.findings.failover import TARGET_NOT_VERIFIED
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD
 
-_ABOUT_A_SLOW_SOURCE = (TARGET_NOT_VERIFIED, REQUIRED_SOURCE_UNREAD)
+SLOW_SOURCE_CODES = (TARGET_NOT_VERIFIED, REQUIRED_SOURCE_UNREAD)
+"""The acceptable findings about a source that timed out. Accepting one is no mistake if the source answers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,8 +77,7 @@ def weigh(findings: Sequence[Finding], accepts: Sequence[Accept], *, always: Col
             taken.append(TakenRisk(finding.code, finding.subject, match.reason))
         else:
             left.append(finding)
-    # A slow source may answer on the next read. Accepting its silence is then no mistake.
     useless = tuple(
-        accept for accept in accepts if accept not in (*used, *forbidden) and accept.code not in _ABOUT_A_SLOW_SOURCE
+        accept for accept in accepts if accept not in (*used, *forbidden) and accept.code not in SLOW_SOURCE_CODES
     )
     return Weighed(tuple(taken), tuple(left), useless, tuple(forbidden))

@@ -12,6 +12,7 @@ from pvefleet.cluster.run import RunEvent, RunState
 from pvefleet.core import failure_words
 from pvefleet.core.errors import ExitCode, NodeError, Refused, Unreachable
 from pvefleet.core.node import Node
+from pvefleet.engine.acceptance import SLOW_SOURCE_CODES
 from pvefleet.engine.copies import KnownRun
 from pvefleet.engine.drive import Phase
 from pvefleet.engine.guard import LANGUAGE
@@ -154,6 +155,9 @@ class AtWork:
         takes = self.commands.read(words)
         more = ["--yes"] if self.options.yes and "yes" in takes and not takes["yes"] else []
         more += [f"--confirm={confirm}"] if confirm and "confirm" in takes and not takes["confirm"] else []
+        slow_sources = [text for text in self.options.accept if text.startswith(SLOW_SOURCE_CODES)]
+        accepts = [f"--accept={text}" for text in slow_sources if "accept" in takes and words[0] == task]
+        words = (words[0], *accepts, *words[1:])
         run_view.typed(command_line(words))
         code = self.commands.run(self.fleet, (words[0], *more, *words[1:]))
         if code == ExitCode.INTERRUPTED:

@@ -17,6 +17,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks import command as runbook_command
+from pvefleet.runbooks.runbook import ParameterKind
 from pvefleet.views.plain import document
 from tests.support.drain_stage import with_ceph
 from tests.support.fleets import fleet_of
@@ -30,6 +31,8 @@ OPTIONS: dict[str, dict[str, Any]] = {
     "ha.what-if": {"lost": "pve02"},
     "snapshot.config": {"guest": "130", "name": "before"},
 }
+PARAMETERS = {ParameterKind.NODE: "pve02", ParameterKind.GUEST: "120", ParameterKind.JOB: "120-0"}
+"""Other parameters get the value of a rehearsal."""
 REPORTS = sorted(name for name in ns.task_names if ns[name].reads and name not in OTHER_SOURCES | PER_RUNBOOK)
 RUNBOOKS = sorted(path.stem for path in (Path(__file__).parents[2] / "runbooks").glob("*.md") if "." not in path.stem)
 on_both_clusters = pytest.mark.parametrize("dead_node", [False, True], ids=["healthy", "dead node"])
@@ -101,15 +104,23 @@ def test_a_timeout_never_gives_a_different_runbook(
     poll = lru_cache(maxsize=2)(lambda _timeout, sections: checked(fleet, *sections))
     monkeypatch.setattr(runbook_command, "checked", lambda _fleet, *sections: poll(timeouts.current, sections))
 
+    def settings_of(name: str) -> list[str]:
+        look = runbook_command.looked_at(fleet, name, (), "en")
+        pairs = zip(look.runbook.parameters, look.resolved(rehearsing=True).settings, strict=True)
+        values = {kind.name: PARAMETERS.get(kind.kind, setting.value) for kind, setting in pairs}
+        return [f"{key}={value}" for key, value in values.items() if value]
+
+    settings = {name: settings_of(name) for name in RUNBOOKS}
+
     def filled(name: str) -> Result:
         try:
-            report = runbook_command.show(fleet, name, settings=(), language="en")
+            report = runbook_command.show(fleet, name, settings=settings[name], language="en")
         except PvefleetError as error:
             return Result(error.exit_code, error.message, error=error.message)
         return Result(report.exit_code, (report.runbook, report.refusal, report.next_command))
 
     complete = {name: filled(name) for name in RUNBOOKS}
-    assert not any(result.error for result in complete.values())
+    assert [result.error for result in complete.values() if result.error] == []
 
     wrong = [
         f"{name}: {timeout}"
@@ -118,4 +129,4 @@ def test_a_timeout_never_gives_a_different_runbook(
         if not is_honest(filled(name), complete[name])
     ]
 
-    assert wrong == []
+    assert not wrong, "\n".join(wrong)
