@@ -95,7 +95,8 @@ PARTS: tuple[Part, ...] = (
     Part("reports, guests and replication, also with nodes dead, cut off, frozen or hung", ("tests/system",)),
     Part(
         "HA with its rules and fencing; nodes switched on; the page for an emergency",
-        _system("ha", "ha_recover", "ha_rules", "ha_groups", "ha_guests", "power_on", "emergency_page"),
+        _system("ha", "ha_recover", "ha_rules", "ha_groups", "ha_guests", "power_on", "emergency_page")
+        + _system("stale_locks"),
     ),
     Part("corosync changed, with faults; votes set by hand", _system("corosync_changes", "expected")),
     Part("corosync restarted, with faults and under HA", _system("faults_in_restarts", "restart_under_ha", "runs")),
@@ -117,7 +118,7 @@ PARTS: tuple[Part, ...] = (
         + _system("rollback"),
     ),
     Part("the package, the single file and the agent", _system("package", "bundle", "agent")),
-    Part("a fault while a node is drained", _system("drain_faults", "drain_slow_guests"), BY_TEST),
+    Part("a fault while a node is drained", _system("drain_faults", "drain_slow_guests", "target_checks"), BY_TEST),
     Part(
         "drains, reboots and updates, also with Ceph",
         _system("maintenance", "maintenance_ceph", "moving_many", "site_power", "update"),
