@@ -50,6 +50,9 @@ def test_gone_on_with_it_ends_as_an_undisturbed_one(path: Path, tmp_path: Path) 
     assert report is not None
     assert (report.id, report.procedure, report.state) == (RUN, path.stem, RunState.DONE), report.steps
     assert [asdict(one) for one in report.accepted] == json.loads(left.header)["accepted"]
+    # An older run has no step that waits for the guests that HA moves.
+    for cluster in (stage, calm):
+        cluster.process("idle").pause(60)
     assert world(stage) == world(calm)
     assert commands(stage) <= commands(calm), "nothing is done twice"
     assert not copies.look(stage.process("three").site()).leases
