@@ -87,7 +87,7 @@ def ha_services(folder: Path, *, nodes: int, services: int) -> None:
 
 
 def shared_ha_guests(nodes: int, guests: int) -> DrainWorld:
-    """Return a cluster with so many small running HA guests on shared storage."""
+    """Return a cluster with the given number of small running HA guests on shared storage."""
     world = with_storages(DrainWorld(nodes))
     names = list(world.nodes)
     for number in range(guests):
@@ -99,7 +99,7 @@ def shared_ha_guests(nodes: int, guests: int) -> DrainWorld:
 
 
 def replicated_guests(nodes: int, guests: int) -> DrainWorld:
-    """Return a cluster with so many small running guests, each with a replica on the next node."""
+    """Return a cluster with the given number of small running guests, each with a replica on the next node."""
     world = with_storages(DrainWorld(nodes))
     names = list(world.nodes)
     for number in range(guests):
@@ -109,7 +109,7 @@ def replicated_guests(nodes: int, guests: int) -> DrainWorld:
 
 
 def guests_under_ha(folder: Path, *, nodes: int, guests: int) -> None:
-    """Record a cluster with so many guests that run under HA, on shared storage."""
+    """Record a cluster with the given number of HA guests, on shared storage."""
     sections = (Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG, Section.ROOM)
     recording.save(shared_ha_guests(nodes, guests).look(*sections), folder)
 
