@@ -8,7 +8,7 @@ import os
 import signal
 import sys
 from collections import Counter
-from collections.abc import Generator, Iterator
+from collections.abc import Generator
 from typing import Any
 
 import pytest
@@ -188,17 +188,3 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
         report.outcome = "failed"
         report.longrepr = f"{item.nodeid} needs the lab and was skipped: {report.longrepr}"
     return report
-
-
-@pytest.fixture
-def own_heap() -> Iterator[None]:
-    """For what is timed: garbage is collected as in a command's own process, not among what earlier tests have left."""
-    # Not above: this file also serves folders of tests that are tried without the project.
-    from pvefleet.app.heap import collect_rarely
-
-    usual = gc.get_threshold()
-    gc.collect()
-    gc.freeze()
-    collect_rarely()
-    yield
-    gc.set_threshold(*usual)

@@ -138,3 +138,11 @@ def test_a_lab_test_that_fails_twice_fails_its_part(flaky_suite: Path, capsys: p
 
     assert not run_all([_STORIES])
     assert capsys.readouterr().out.endswith("=== stories\nfailed: stories\n")
+
+
+def test_every_in_memory_kill_sweep_uses_the_shared_checks() -> None:
+    texts = {path: path.read_text() for path in (ROOT / "tests").rglob("test_*.py") if path != Path(__file__)}
+    loops = [path for path, text in texts.items() if "kill_at=moment" in text]
+
+    assert len(loops) > 10
+    assert [path for path in loops if not re.search(r"KillPoints\(|branches\.sweep\(", texts[path])] == []

@@ -11,8 +11,8 @@ from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import planning, runs
 from tests.support.certificate_stage import CertificateStage, staged
 from tests.support.certificates import AUTHORITY, CUSTOM, NODE, shown
+from tests.support.kill_points import KillPoints
 from tests.support.stage import Killed, Process
-from tests.support.swept import moments
 from tests.support.takeover import take_up
 
 RUN = "20261121-032104-0001"
@@ -98,10 +98,10 @@ def test_it_is_refused_where_it_could_not_end_well(tmp_path: Path, spoil: dict[s
 @pytest.mark.parametrize("authority", [False, True])
 def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Path, authority: bool) -> None:
     procedure = RenewCertificates(authority=authority)
-    calm = staged(tmp_path / "calm").process("one")
-    start(calm, procedure)
+    points = KillPoints(staged(tmp_path / "calm"))
+    start(points.process, procedure)
 
-    for moment in moments(calm.moments, 5):
+    for moment in points.each(5):
         stage = staged(tmp_path / f"killed-{moment}")
         before = marks(stage)
         with pytest.raises(Killed):

@@ -11,6 +11,9 @@ from pvefleet.facts import load
 from pvefleet.facts.load import Load
 from pvefleet.facts.sources import Answers, Source, compose, decode, extend_timeouts, scaled
 from tests.support.sources import NONCE, WELL
+from tests.support.waiting import HANGS
+
+pytestmark = pytest.mark.clocked
 
 
 def kernel(
@@ -34,7 +37,7 @@ def under(root: Path, script: str) -> str:
 
 def run(root: Path, script: str) -> Answers:
     argv = ["/bin/sh", "-s", "--", NONCE]
-    done = subprocess.run(argv, input=under(root, script).encode(), capture_output=True, timeout=120, check=True)
+    done = subprocess.run(argv, input=under(root, script).encode(), capture_output=True, timeout=HANGS, check=True)
     assert done.stderr == b""
     return decode(done.stdout, NONCE)
 

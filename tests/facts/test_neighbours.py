@@ -12,6 +12,8 @@ from pvefleet.facts.neighbours import SOURCES, neighbours
 from tests.support.sources import run
 from tests.support.world import World
 
+pytestmark = pytest.mark.clocked
+
 
 def said(name: str, folder: Path) -> str:
     source = next(one for one in SOURCES if one.name == name)

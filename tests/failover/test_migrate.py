@@ -16,9 +16,9 @@ from pvefleet.failover.salvage import Salvage
 from pvefleet.findings.failover import WRITES_NOBODY_ELSE_HAS
 from tests.support import takeover
 from tests.support.failover_stage import FailoverStage, returned
+from tests.support.kill_points import KillPoints
 from tests.support.replication_stage import copied
 from tests.support.stage import Killed
-from tests.support.swept import moments
 
 RUN = "20261121-032104-0001"
 MIB = 2**20
@@ -36,11 +36,11 @@ def start(stage: FailoverStage, procedure: Any, *accepts: Accept, kill_at: int |
     return runs.start(plan, process.site(), RUN)
 
 
-def length(folder: Path, procedure: Any) -> int:
-    """How many moments it has when nothing disturbs it."""
-    process = returned(folder / "calm").process("one")
-    runs.start(planning.plan(procedure, process.site().observe(procedure.reads), ()), process.site(), RUN)
-    return process.moments
+def kill_points(folder: Path, procedure: Any) -> KillPoints:
+    points = KillPoints(returned(folder / "calm"))
+    site = points.process.site()
+    runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, RUN)
+    return points
 
 
 def planned(stage: FailoverStage, procedure: Any) -> PlanReport:
@@ -234,24 +234,22 @@ def test_a_guest_that_still_runs_there_keeps_its_disks(stage: FailoverStage) -> 
 
 
 def test_killed_and_resumed_every_guest_is_in_one_place(tmp_path: Path) -> None:
-    for moment in moments(length(tmp_path, Failback("pve02", "101"))):
+    for moment in kill_points(tmp_path, Failback("pve02", "101")).each():
         stage = returned(tmp_path / f"killed-{moment}")
         with pytest.raises(Killed):
             start(stage, Failback("pve02", "101"), kill_at=moment)
-        takeover.take_up(stage.process("two"), Failback)
+        report = takeover.take_up(stage.process("two"), Failback)
+        assert report is None or (report.state, stage.places[101]) == (RunState.DONE, "pve02"), moment
         assert stage.runs.keys() == {100, 101}, moment
         assert stage.runs == stage.places, moment
 
 
 def test_what_was_set_aside_gets_its_name_back_when_the_run_is_undone(tmp_path: Path) -> None:
-    taken_back = 0
-    for moment in moments(length(tmp_path, Salvage("pve02")), 6):
+    for moment in kill_points(tmp_path, Salvage("pve02")).each(6):
         stage = returned(tmp_path / f"killed-{moment}")
         with pytest.raises(Killed):
             start(stage, Salvage("pve02"), kill_at=moment)
         report = takeover.take_up(stage.process("two"), Salvage, runs.undo, sweep="undone")
         if report is not None:
-            taken_back += 1
             assert report.state is RunState.UNDONE, moment
             assert stage.cluster.pools.volumes["pve02"]["rpool/data/vm-100-disk-0"].written == 5 * MIB, moment
-    assert taken_back

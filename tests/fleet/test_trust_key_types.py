@@ -16,6 +16,8 @@ from pvefleet.status.trust_report import TrustReport, TrustState
 from tests.fleet.conftest import Site
 from tests.fleet.ssh_server import SshServer
 
+pytestmark = pytest.mark.clocked
+
 
 @pytest.fixture(scope="module")
 def pinned() -> paramiko.PKey:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
@@ -21,6 +20,7 @@ from pvefleet.ha.what_if import Supposition, what_if
 from pvefleet.status.check import check_report
 from tests.support.fixes import objection
 from tests.support.ha_world import HaWorld
+from tests.support.operations import count_operations
 from tests.support.replication_world import ReplicationWorld
 
 SECTIONS = (Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION, Section.ROOM)
@@ -283,21 +283,23 @@ def test_without_a_majority_after_the_loss_nobody_starts_anything() -> None:
     assert found(world) == ()
 
 
-@pytest.mark.alone
-@pytest.mark.usefixtures("own_heap")
-def test_five_thousand_guests_on_sixteen_nodes_are_judged_in_seconds() -> None:
-    world = Cluster(16)
-    names = list(world.nodes)
-    for vmid in range(1000, 6000):
-        world.guest(vmid, SHARED, names[vmid % 16])
-        if vmid % 10 == 0:
-            world.resource_affinity(f"apart{vmid}", "negative", f"vm:{vmid},vm:{vmid + 1}")
-    facts = world.facts(*SECTIONS)
-    began = time.process_time()
+def test_the_best_practice_checks_grow_linearly_with_the_guests() -> None:
+    def operations(guests: int) -> int:
+        world = Cluster(8)
+        names = list(world.nodes)
+        for vmid in range(1000, 1000 + guests):
+            world.guest(vmid, SHARED, names[vmid % 8])
+            if vmid % 10 == 0:
+                world.resource_affinity(f"apart{vmid}", "negative", f"vm:{vmid},vm:{vmid + 1}")
+        facts = world.facts(*SECTIONS)
 
-    assert tuple(best_practices(facts, membership(facts))) == ()
+        def check() -> None:
+            assert tuple(best_practices(facts, membership(facts))) == ()
 
-    assert time.process_time() - began < 4.0
+        return count_operations(check)
+
+    # With fewer guests, any node has memory for all guests of another, and the check skips the forecast.
+    assert operations(1120) <= 5 * operations(280)
 
 
 def test_check_names_the_nodes_that_lack_the_hookscript_of_an_ha_guest() -> None:

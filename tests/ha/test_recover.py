@@ -270,9 +270,9 @@ def test_killed_at_any_moment_it_is_under_ha_again_and_runs(tmp_path: Path, way:
 
     def check(stage: Stage, moment: int) -> None:
         report = take_up(stage.process("two"), RecoverGuest, how, sweep=how.__name__)
+        assert report is None or report.state in (RunState.DONE, RunState.UNDONE, RunState.CLEANED), (moment, report)
         if report is None or not asked(stage):
             return
-        assert report.state in (RunState.DONE, RunState.UNDONE, RunState.CLEANED), (moment, report.steps)
         assert (service(stage) or {}).get("state") == "started", moment
         assert stage.world["pve02"].vms[100] == "running", moment
         assert not copies.look(stage.process("three").site()).leases, moment

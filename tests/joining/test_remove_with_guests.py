@@ -13,9 +13,9 @@ from pvefleet.joining.remove_node import RemoveNode
 from tests.engine.test_gates import without
 from tests.joining.test_remove_node import proof
 from tests.support.drain_stage import CONF, DrainStage, does, inhabited
+from tests.support.kill_points import KillPoints
 from tests.support.replication_stage import copied, jobs
 from tests.support.stage import Killed, Process, Stage
-from tests.support.swept import moments
 from tests.support.takeover import take_up
 
 RUN = "20261121-032104-0001"
@@ -96,10 +96,10 @@ def test_one_that_cannot_leave_keeps_the_node_and_everybody_there(tmp_path: Path
 
 
 def test_killed_and_resumed_nobody_is_lost(tmp_path: Path) -> None:
-    calm = staged(tmp_path / "calm").process("one")
-    start(calm)
+    points = KillPoints(staged(tmp_path / "calm"))
+    start(points.process)
 
-    for moment in moments(calm.moments, 3):
+    for moment in points.each(3):
         stage = staged(tmp_path / f"killed-{moment}")
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=moment))

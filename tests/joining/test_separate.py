@@ -13,6 +13,7 @@ import pytest
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED
 from pvefleet.joining.separate import separate
+from tests.support.waiting import HANGS
 
 _SHIMS = {
     # /etc/pve is there while pve-cluster runs, or a pmxcfs that was started by hand.
@@ -98,7 +99,7 @@ class Machine:
             "STATE": str(self.state),
             "ROOT": str(self.root),
         }
-        return subprocess.run(script, capture_output=True, text=True, env=environment, timeout=60, check=False)
+        return subprocess.run(script, capture_output=True, text=True, env=environment, timeout=HANGS, check=False)
 
     def files(self) -> list[str]:
         """What is left."""

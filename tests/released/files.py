@@ -21,6 +21,7 @@ from pvefleet.wizards.cluster_command import wizard
 from pvefleet.wizards.command import answers_of
 from pvefleet.wizards.ha_report import HaAnswers
 from tests.support.fleets import fleet_of
+from tests.support.waiting import HANGS
 from tests.support.world import World
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -66,7 +67,7 @@ def state_in(directory: Path) -> Any:
 def _replayed(*task: str) -> Callable[[Path], Any]:
     def read(path: Path) -> Any:
         fab = Path(sys.executable).with_name("fab")
-        done = subprocess.run([fab, *task, "--replay", path, "--json"], cwd=ROOT, capture_output=True, timeout=60)
+        done = subprocess.run([fab, *task, "--replay", path, "--json"], cwd=ROOT, capture_output=True, timeout=HANGS)
         said = json.loads(done.stdout or "{}")
         # What is said of it may be said better.
         said.pop("findings", None)

@@ -12,9 +12,9 @@ from pvefleet.core.errors import UsageError
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.snapshots.rollback_guest import RollbackGuest
+from tests.support.kill_points import KillPoints
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
 from tests.support.stage import Killed, Process
-from tests.support.swept import moments
 from tests.support.takeover import take_up
 from tests.support.world import NOW
 
@@ -258,10 +258,10 @@ def test_a_failure_is_named_and_ha_still_looks_away_until_the_run_is_cleaned(tmp
 @pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_the_guest_goes_back_once(tmp_path: Path) -> None:
     calm = staged(tmp_path / "calm", world(ha=True))
-    undisturbed = calm.process("zero")
-    runs.start(planned(undisturbed, back()), undisturbed.site(), RUN)
+    points = KillPoints(calm)
+    runs.start(planned(points.process, back()), points.process.site(), RUN)
 
-    for moment in moments(undisturbed.moments, 5):
+    for moment in points.each(5):
         stage = staged(tmp_path / f"killed-{moment}", world(ha=True))
         process = stage.process("one", kill_at=moment)
         with pytest.raises(Killed):
