@@ -164,6 +164,7 @@ PARTS: tuple[Part, ...] = (
         BY_TEST,
         ("for_planned_work", "is_rehearsed"),
     ),
+    Part("every source times out for every report, plan and runbook, in memory", ("tests/unknown",), MOMENTS),
 )
 
 

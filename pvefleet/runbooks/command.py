@@ -58,9 +58,20 @@ class Look:
     templates: Templates
     accept: Sequence[str] = ()
 
-    def resolved(self, *, rehearsing: bool = False) -> Resolved:
-        """Return its parameters."""
-        return resolve(self.runbook, self.templates, self.given, self.findings, rehearsing=rehearsing)
+    def resolved(self, error: type[Refused] = Refused, *, rehearsing: bool = False) -> Resolved:
+        """Return the parameters. Raise *error* if a given guest or job is unknown because a source was not read."""
+        try:
+            return resolve(self.runbook, self.templates, self.given, self.findings, rehearsing=rehearsing)
+        except UsageError as mistake:
+            unread = unread_findings(self.runbook, self.given, self.facts)
+            if blocking := [finding for finding in unread if not finding.acceptable]:
+                raise self._incomplete(blocking, error) from mistake
+            raise
+
+    def _incomplete(self, blocking: Sequence[Finding], error: type[Refused]) -> Refused:
+        reasons = "; ".join(finding.message for finding in blocking[:_MOST]) + (" …" if blocking[_MOST:] else "")
+        message = f"runbook {self.runbook.name} would be incomplete ({blocking[0].code}): {reasons}"
+        return error(message, hint=blocking[0].fix)
 
     @property
     def notes(self) -> tuple[str, ...]:
@@ -95,10 +106,7 @@ class Look:
         weighed = replace(weigh(unread, read_accepts(self.accept)), useless=())
         require_fit(weighed)
         if blocking := sorted(weighed.refusing, key=lambda finding: finding.acceptable):
-            reasons = "; ".join(finding.message for finding in blocking[:_MOST]) + (" …" if blocking[_MOST:] else "")
-            raise error(
-                f"runbook {self.runbook.name} would be incomplete ({blocking[0].code}): {reasons}", hint=blocking[0].fix
-            )
+            raise self._incomplete(blocking, error)
         filled = fill(self.runbook, resolved)
         warning = translator(self.runbook.language)(_("Steps may be missing or wrong: {source} (accepted: {reason})"))
         notes = (
@@ -141,7 +149,7 @@ def show(
 ) -> RunbookReport:
     """Return one runbook for this cluster."""
     look = replace(looked_at(fleet, name, settings, language), accept=accept)
-    report = look.report(look.resolved(), SourceUnread)
+    report = look.report(look.resolved(SourceUnread), SourceUnread)
     return replace(report, next_command=report.next_command.replace(f" {look.runbook.name}", f" {name}", 1))
 
 
@@ -150,7 +158,7 @@ def paper(
 ) -> PaperReport:
     """Return one runbook for the day on which this tool does not run. Nobody knows yet which node that is about."""
     look = replace(looked_at(fleet, name, settings, language), accept=accept)
-    runbook, resolved, nodes = look.runbook, look.resolved(), look.templates.values["nodes"]
+    runbook, resolved, nodes = look.runbook, look.resolved(SourceUnread), look.templates.values["nodes"]
     first = runbook.parameters[0] if runbook.parameters else None
     every = [resolved]
     if first and first.kind is ParameterKind.NODE and not resolved.settings[0].value:

@@ -55,7 +55,7 @@ def placement_failures(facts: ClusterFacts) -> Iterator[_Failure]:
             if node.error and members.seen_by(node.name):
                 yield node.name, f"{node.name} is a cluster member but was not read: {node.error.message}"
             continue
-        yield from _failed(node, (node.quorum, node.pmxcfs, node.guests_owned), _NO_ANSWER)
+        yield from _failed(node, (node.quorum, node.pmxcfs, node.guests_owned, node.version), _NO_ANSWER)
         if node.quorum.value and node.quorum.value.quorate:
             pools = (node.zfs.datasets, node.zfs.snapshots) if node.zfs else ()
             room = (node.room.machinery, node.room.storages, node.room.mappings) if node.room else ()

@@ -21,7 +21,7 @@ from pvefleet.runbooks.runbook import ParameterKind
 from pvefleet.views.plain import document
 from tests.support.drain_stage import with_ceph
 from tests.support.fleets import fleet_of
-from tests.support.timeouts import Timeouts, names_an_unread_source
+from tests.support.timeouts import Timeout, Timeouts, names_an_unread_source
 from tests.support.world import NOW
 
 OTHER_SOURCES = {"cluster.logs"}
@@ -72,6 +72,13 @@ def reported(task: str, fleet: Fleet, **options: Any) -> Result:
     except PvefleetError as error:
         return Result(error.exit_code, error.message, error=error.message)
     return Result(report.exit_code, "".join(document(report)), tuple(getattr(report, "findings", ())))
+
+
+def comparable(result: Result, timeout: Timeout) -> Result:
+    """A runbook rightly runs its commands on another node if a node's quorum is unknown. Only names may differ then."""
+    if timeout.source != "quorum":
+        return result
+    return replace(result, content=re.sub(r"pve0\d|(?<=\.0\.)\d", "N", repr(result.content)))
 
 
 def is_honest(result: Result, complete: Result) -> bool:
@@ -126,7 +133,7 @@ def test_a_timeout_never_gives_a_different_runbook(
         f"{name}: {timeout}"
         for timeout in timeouts.each()
         for name in RUNBOOKS
-        if not is_honest(filled(name), complete[name])
+        if not is_honest(*(comparable(result, timeout) for result in (filled(name), complete[name])))
     ]
 
     assert not wrong, "\n".join(wrong)
