@@ -21,6 +21,7 @@ from lab.site import Site
 _WANTS = Path("etc/systemd/system/multi-user.target.wants")
 _FIRST = frozenset({"ssh.service"})
 _COROSYNC, _CLUSTER = "corosync.service", "pve-cluster.service"
+_GUESTS = "pve-guests.service"
 _GROUP = 4
 _PAUSE = 0.25
 _START_SECONDS = 60.0
@@ -67,7 +68,10 @@ def bring_up(site: Site, units: tuple[str, ...], lacking: Lacking, *, limit: flo
             _wait(partial(lacking, machine, first + len(group)), machine.spec.name, end)
     for machine in machines:
         _start(machine, [_CLUSTER])
-        _start(machine, [unit for unit in units if unit not in (_CLUSTER, _COROSYNC)])
+        _start(machine, [unit for unit in units if unit not in (_CLUSTER, _COROSYNC, _GUESTS)])
+        if _GUESTS in units:
+            # This unit refuses a manual start, and a new node has no guests to start yet.
+            _start(machine, [_GUESTS], now=False)
 
 
 def _booting(machine: Machine) -> str:
@@ -82,8 +86,8 @@ def _wait(lacking: Callable[[], str], name: str, end: float) -> None:
         time.sleep(_PAUSE)
 
 
-def _start(machine: Machine, units: Sequence[str]) -> None:
-    done = machine.run(["systemctl", "enable", "--now", *units], timeout=_START_SECONDS)
+def _start(machine: Machine, units: Sequence[str], *, now: bool = True) -> None:
+    done = machine.run(["systemctl", "enable", *(["--now"] if now else []), *units], timeout=_START_SECONDS)
     if done.returncode != 0:
         said = done.stderr.decode(errors="replace").strip()
         raise LabError(f"{machine.spec.name} does not start {', '.join(units)}: {said}")
