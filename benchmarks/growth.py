@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import io
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -13,7 +14,12 @@ from benchmarks.report import Findings, Row, Table, at_most, ratio
 from benchmarks.sampling import Sample
 from pvefleet.drain.drain_node import Drain
 from pvefleet.engine import planning
+from pvefleet.failover.checks import Wish, decide
+from pvefleet.findings.catalogue import kind_of
 from pvefleet.runbooks import drill
+from pvefleet.views.console import console
+from pvefleet.views.findings import print_findings
+from tests.support.failover_world import FailoverWorld
 
 Work = Callable[[], int]
 """Runs once on facts that were read before, and returns the number of guests in its result."""
@@ -40,10 +46,39 @@ def replica_drill(nodes: int, guests: int) -> Work:
     return lambda: len(drill.drill(replace(facts), "", drill.Objectives(), {}).guests)
 
 
+def failover_decision(nodes: int, guests: int) -> Work:
+    """Prepare the decision of ``guest.failover`` for a dead node whose guests have two replicas each."""
+    world = FailoverWorld(nodes)
+    others = [name for name in world.nodes if name != "pve02"]
+    for number in range(guests):
+        replicas = {others[number % len(others)]: 120, others[(number + 1) % len(others)]: 60}
+        world.guest(100 + number, replicas, "onboot: 1\nmemory: 16\n", disks=2)
+    facts = world.failover()
+
+    def work() -> int:
+        decision = decide(replace(facts), Wish("pve02"))
+        return len(decision.going) + len(decision.staying)
+
+    return work
+
+
+def printed_findings(_nodes: int, guests: int) -> Work:
+    """Prepare printing one finding for each guest."""
+    findings = [kind_of("GST-W-0004").finding(str(vmid), f"VM {vmid} is locked") for vmid in range(guests)]
+
+    def work() -> int:
+        print_findings(findings, console(io.StringIO(), 80), well="")
+        return len(findings)
+
+    return work
+
+
 WORKLOADS: Mapping[str, Callable[[int, int], Work]] = {
     "node.drain plan, replicated guests": drain_plan,
     "runbook.drill, HA guests": ha_drill,
     "runbook.drill, replicated guests": replica_drill,
+    "guest.failover decision": failover_decision,
+    "printed findings": printed_findings,
 }
 
 

@@ -14,7 +14,6 @@ from pvefleet.failover.failover_jobs import forced_quorum, jobs_around
 from pvefleet.findings.failover import DEVICE_OF_LOST_NODE, DISKS_OF_DIFFERENT_MOMENTS, HA_DOES_NOTHING, LOSS_TOO_GREAT
 from tests.support.failover_stage import proof
 from tests.support.failover_world import DEAD_FOR, FailoverWorld
-from tests.support.operations import count_operations
 from tests.support.world import NOW
 
 
@@ -382,17 +381,3 @@ def test_all_of_it_is_read_in_one_round(monkeypatch: pytest.MonkeyPatch, world: 
     world.failover()
 
     assert asked == ["pve01", "pve02", "pve03"]
-
-
-def test_the_failover_decision_grows_linearly_with_the_guests() -> None:
-    def operations(guests: int) -> int:
-        world = FailoverWorld(6)
-        names = [name for name in world.nodes if name != "pve02"]
-        for number in range(guests):
-            copies = {names[number % 5]: 120, names[(number + 3) % 5]: 60}
-            world.guest(100 + number, copies, "onboot: 1\nmemory: 64\nnet0: virtio,bridge=vmbr0\n", disks=2)
-        facts = world.failover()
-        assert len(decide(facts, Wish("pve02")).going) == guests
-        return count_operations(lambda: decide(replace(facts), Wish("pve02")))
-
-    assert operations(300) <= 12 * operations(30)

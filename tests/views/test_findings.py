@@ -10,9 +10,6 @@ from pvefleet.findings.catalogue import kind_of
 from pvefleet.views.console import console
 from pvefleet.views.findings import print_findings
 from pvefleet.views.translation import translator
-from tests.support.operations import count_operations
-
-"""More than ten times what a thousand findings take."""
 
 
 def text(findings: list[Finding], width: int = 80) -> str:
@@ -111,11 +108,3 @@ def test_a_thousand_findings_of_a_kind_are_printed_in_a_few_lines() -> None:
         "1000 warnings\nWARNING   n0, n1, n2, n3, n4, n5 and 994 more: link is slow  [LNK-W-0003]\n"
     )
     assert "and 992 more: --json shows all" in printed
-
-
-def test_printing_grows_linearly_with_the_findings() -> None:
-    def operations(count: int) -> int:
-        findings = different(count)
-        return count_operations(lambda: text(findings))
-
-    assert operations(300) <= 12 * operations(30)
