@@ -21,6 +21,13 @@ _NOTICE = 3
 """Seconds until a node goes down: the login that has asked for it ends before."""
 _SECONDS = 15.0
 
+# An LRM that is asked to stop leaves its disarm mode and arms the watchdog again. With the shutdown policy freeze or
+# migrate, it then waits without a timeout for the disarmed CRM. Killing an LRM that holds no watchdog resets no node.
+_KILL_DISARMED_LRM = (
+    'timeout 5 grep -q \'"mode" *: *"disarm"\' /etc/pve/local/lrm_status && [ ! -e /run/watchdog-mux.active ]'
+    " && systemctl kill --signal=KILL pve-ha-lrm"
+)
+
 
 def findings(facts: ClusterFacts, nodes: Sequence[str], wish: Wish, *, here: str) -> Iterator[Finding]:
     """Yield what speaks against *nodes* going down, one after another; *here* is the machine that this runs on."""
@@ -81,6 +88,6 @@ def reboot(node: str) -> Command:
 
 def power_off(node: str) -> Command:
     """Return the command that switches a node off in a moment. It takes no lease along, which would keep others out."""
-    script = f"rm -f {BASE}/lease; sync; exec systemctl poweroff"
+    script = f"{_KILL_DISARMED_LRM}; rm -f {BASE}/lease; sync; exec systemctl poweroff"
     argv = ("systemd-run", "--quiet", f"--on-active={_NOTICE}", "/bin/sh", "-c", script)
     return Command(node, argv, _SECONDS, note="systemctl poweroff")
