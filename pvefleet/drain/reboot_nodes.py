@@ -187,7 +187,7 @@ class Reboot(Procedure[Premise]):
             title=f"reboot {node}, and see it come back",
             reads=frozenset({Section.HA, Section.GUESTS, Section.GUEST_MARKS})
             | (ceph_steps.BACK_READS if premise.ceph else frozenset()),
-            gate_reads=ceph_steps.READS | {Section.NEXT_BOOT},
+            gate_reads=ceph_steps.READS | guest_state.READS | {Section.NEXT_BOOT},
             gate=(
                 partial(next_boot.watched, node=node),
                 cluster_health.members_whole,

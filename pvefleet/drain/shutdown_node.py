@@ -105,7 +105,7 @@ class Shutdown(Procedure[Emptied]):
             id=f"off/{self.node}",
             title=f"shut {self.node} down",
             reads=frozenset({Section.HA, Section.GUESTS, Section.GUEST_MARKS}),
-            gate_reads=ceph_steps.READS,
+            gate_reads=ceph_steps.READS | guest_state.READS,
             gate=(
                 cluster_health.members_whole,
                 cluster_health.links_whole,

@@ -40,6 +40,7 @@ def test_an_ha_guest_that_starts_on_no_other_node_fails_the_run(tmp_path: Path, 
     assert report.exit_code != 0
     assert "CT 102" in failures(report)
     assert "fab ha.recover 102" in failures(report)
+    assert "could not be read" not in failures(report)
     assert not [line for _, line in stage.asked if line.startswith("systemd-run")]
 
 
