@@ -72,6 +72,14 @@ def with_verification(step: Step, promises: Sequence[GuestPromise]) -> Step:
     return replace(step, reads=step.reads | READS, settled=(check, *step.settled))
 
 
+def with_ha_error_details(step: Step, promises: Sequence[GuestPromise]) -> Step:
+    """Return *step* so that it quotes the task logs if it fails because a guest is in the HA state ``error``."""
+    if not promises:
+        return step
+    check = partial(_no_guest_in_ha_error, promises=tuple(promises))
+    return replace(step, reads=step.reads | READS, settled=(check, *step.settled))
+
+
 def guests_as_promised(facts: ClusterFacts, *, promises: Sequence[GuestPromise]) -> Verdict:
     """Check that every guest is in its promised state. The verdict is final if waiting cannot help a guest."""
     return _verdict(deviations(facts, promises))
@@ -97,6 +105,10 @@ def _as_promised_or_in_transition(facts: ClusterFacts, *, promises: Sequence[Gue
 def _no_guest_in_transition(facts: ClusterFacts, *, promises: Sequence[GuestPromise]) -> Verdict:
     found = deviations(facts, promises)
     return unmet(_verdict(found).why) if _in_transition(found) else MET
+
+
+def _no_guest_in_ha_error(facts: ClusterFacts, *, promises: Sequence[GuestPromise]) -> Verdict:
+    return _verdict([deviation for deviation in deviations(facts, promises) if deviation.outlook is Outlook.HA_ERROR])
 
 
 def _in_transition(found: Sequence[Deviation]) -> bool:

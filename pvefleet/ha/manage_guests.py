@@ -111,6 +111,7 @@ class _ManageGuests(Procedure[Premise]):
         if premise.guests:
             names = ", ".join(one.shown for one in premise.guests)
             step = guest_steps.change(premise.guests, through=premise.through, id=self.name, title=self.title(names))
+            step = guest_state.with_ha_error_details(step, premise.promises)
             yield Lane((replace(step, atomic=True), *guest_state.verification_step(premise.promises)))
 
     def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:

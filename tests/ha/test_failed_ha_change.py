@@ -13,6 +13,7 @@ from tests.ha.test_manage_guests import CONF, planned, run
 from tests.support import ha_stage
 from tests.support.ha_stage import HaCluster
 from tests.support.stage import Stage
+from tests.support.task_logs import add_task
 
 
 def guest_fails_to_start(folder: Path) -> Stage:
@@ -50,6 +51,15 @@ def test_failed_ha_set_names_ha_recover(tmp_path: Path) -> None:
     report = run(guest_fails_to_start(tmp_path), SetGuests("100", state="started"))
 
     assert any(line.endswith(": fab ha.recover 100") for line in report.next), report.next
+
+
+def test_failed_ha_set_quotes_the_task_log(tmp_path: Path) -> None:
+    stage = guest_fails_to_start(tmp_path)
+    add_task(stage.world["pve01"], "qmstart", 100, "hookscript error for 100 on pre-start")
+
+    report = run(stage, SetGuests("100", state="started"))
+
+    assert "hookscript error for 100 on pre-start" in report.steps[0].why
 
 
 def test_repeated_ha_set_is_refused_while_the_guest_is_in_state_error(tmp_path: Path) -> None:
