@@ -282,7 +282,14 @@ class Conductor:
             self._tell("waiting", settling.step, why=settling.why, left=settling.left(now))
 
     def note(
-        self, phase: str, why: str = "", *, summary: str = "", over: bool = False, pauses: bool = False
+        self,
+        phase: str,
+        why: str = "",
+        *,
+        summary: str = "",
+        over: bool = False,
+        pauses: bool = False,
+        switched_off: Collection[str] = (),
     ) -> tuple[str, ...]:
         """Journal one entry about the run on all copies; return the nodes that keep the lease although it is over.
 
@@ -290,13 +297,19 @@ class Conductor:
             summary: a line for the nodes' logs, or empty.
             over: give the lease up as well.
             pauses: let nothing begin that waits on the nodes for its turn, until somebody goes on with the run.
+            switched_off: nodes that the run has powered off. They may still answer, but have given up their lease.
         """
         self._unwritten.append(self.entry("", phase, why))
-        missed = self._write_down(partial(guard.append, summary=summary, over=over, pauses=pauses))
+        script_of = partial(guard.append, summary=summary, over=over, pauses=pauses)
+        missed = self._write_down(script_of, switched_off=switched_off)
         return lease.release(self.lease, missed, self.site.on_nodes) if over and missed else ()
 
     def _write_down(
-        self, script_of: Callable[[Sequence[str]], str] = guard.append, *, but: Collection[str] = ()
+        self,
+        script_of: Callable[[Sequence[str]], str] = guard.append,
+        *,
+        but: Collection[str] = (),
+        switched_off: Collection[str] = (),
     ) -> tuple[Node, ...]:
         """Journal what has come up, here and on the holders of the lease, *but* some; return those that missed it."""
         entries, self._unwritten = self._unwritten, []
@@ -312,7 +325,7 @@ class Conductor:
         missed = []
         for node, outcome in zip(holders, self.site.on_nodes(write, holders, _SECONDS), strict=True):
             result = outcome.value
-            if result is not None and result.exit == Guard.STALE:
+            if result is not None and result.exit == Guard.STALE and node.name not in switched_off:
                 raise acting.superseded(node.name, result.text)
             if result is not None and result.exit == Guard.OK:
                 self.silent.discard(node.name)

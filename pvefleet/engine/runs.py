@@ -219,10 +219,10 @@ def _perform(
             now = _outcome(stops, (*past, *conductor.entries), goal, lanes, stops_all=procedure.stops_all)
             summary = f"run {run}: {header.procedure} {now}"
             why = "; ".join(f"{one.step.id}: {one.why}" for one in stops)
-            kept = conductor.note(now, why, summary=summary, over=now in CLOSED)
+            off = procedure.switched_off if now is RunState.DONE else ()
+            kept = conductor.note(now, why, summary=summary, over=now in CLOSED, switched_off=off)
     except KeyboardInterrupt as error:
         raise _interrupted(conductor, past, lanes, goal) from error
-    off = procedure.switched_off if now is RunState.DONE else ()
     more = [*notes, *(f"{name} still holds the lease: fab run.clean --run {run}" for name in kept if name not in off)]
     more += [backups.note(run)] if procedure.keeps_backup else []
     more += [f"the journal on {name} is not complete" for name in sorted(conductor.silent.difference(off))]

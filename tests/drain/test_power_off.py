@@ -1,15 +1,21 @@
-"""The power-off script ends a disarmed LRM, which would otherwise block the node's shutdown."""
+"""Nodes that are powering off: a disarmed LRM does not block them, and a late answer does not fail the run."""
 
 from __future__ import annotations
 
 import shutil
 import subprocess
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from pvefleet.cluster.run import RunState
 from pvefleet.drain import going_down
+from pvefleet.engine.conductor import Conductor
 from pvefleet.engine.guard import BASE
+from tests.drain.test_drain import run
+from tests.drain.test_shutdown_cluster import SHUTDOWN
+from tests.support.site_stage import site
 
 KILL = "kill --signal=KILL pve-ha-lrm"
 
@@ -49,3 +55,21 @@ def test_power_off_kills_only_a_disarmed_lrm_without_a_watchdog(
         (tmp_path / "watchdog-mux.active").mkdir()
 
     assert systemctl_calls(tmp_path) == expected
+
+
+def test_cluster_shutdown_succeeds_if_a_node_answers_again_while_it_powers_off(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stage = site(tmp_path)
+    play = Conductor.play
+
+    def play_then_answer(*arguments: Any, **options: Any) -> Any:
+        stops = play(*arguments, **options)
+        stage.world["pve03"].unreachable = None
+        return stops
+
+    monkeypatch.setattr(Conductor, "play", play_then_answer)
+
+    report = run(stage, SHUTDOWN)
+
+    assert (report.state, report.notes) == (RunState.DONE, ())
