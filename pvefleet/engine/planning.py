@@ -50,7 +50,7 @@ def about(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Acce
 
 
 def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, ...]:
-    """Return the findings about sources that timed out, followed by the procedure's own."""
+    """Return the procedure's findings, with the timeouts that block it before them and other timeouts after them."""
     unread = partial(plan_findings, facts, required=procedure.depends_on, for_safety=procedure.safety_depends_on)
     try:
         own = tuple(procedure.findings(facts))
@@ -59,7 +59,9 @@ def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, 
         if blocking := next((finding for finding in unread(()) if finding.code in _UNREAD), None):
             raise Refused(f"refused, nothing was changed: {blocking.message}", hint="fab cluster.check") from error
         raise
-    return (*unread(own), *own)
+    found = tuple(unread(own))
+    blocking_findings = [finding for finding in found if finding.code in _UNREAD]
+    return (*blocking_findings, *own, *(finding for finding in found if finding.code not in _UNREAD))
 
 
 def plan_calmly(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept], looks: Looks) -> Planned:

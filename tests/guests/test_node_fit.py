@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from pvefleet.cluster.report import ClusterReport
 from pvefleet.cluster.run import PlanReport
 from pvefleet.drain.drain_node import Drain
 from pvefleet.drain.move_guest import MigrateGuest
@@ -134,13 +135,19 @@ def answer_of_ha_migrate(case: Case) -> str:
     return "unknown" if "could not read" in message else message or "yes"
 
 
+def answer_of_report(report: ClusterReport) -> str:
+    """A report also names a timeout that does not affect the guest."""
+    about_the_guest = [finding for finding in report.findings if finding.code != "OUT-W-0002"]
+    return "unknown" if report.exit_code and about_the_guest else "yes"
+
+
 def answer_of_what_if(case: Case, supposed: Supposition) -> str:
     sections = (Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG, Section.ROOM)
     report = what_if(world_of(case, under_ha=True).facts(*sections), supposed)
     (guest,) = report.guests
     if guest.fate is Fate.STUCK:
         return guest.why
-    return "unknown" if report.exit_code else "yes"
+    return answer_of_report(report)
 
 
 def answer_of_failover(case: Case) -> str:
@@ -157,7 +164,7 @@ def answer_of_drill(case: Case, *, under_ha: bool) -> str:
     if guest.obstacles:
         return "; ".join(guest.obstacles)
     assert guest.way is (Way.HA if under_ha else Way.FAILOVER)
-    return "unknown" if report.exit_code else "yes"
+    return answer_of_report(report)
 
 
 RULE = AddRule("away", rules_command.wish(guests="100", prefer="pve03"))

@@ -132,11 +132,11 @@ def test_somebody_elses_lock_is_never_removed_but_waited_for(tmp_path: Path) -> 
     touch = stage.root / "shims" / "touch"
     touch.write_text(
         f'#!/bin/sh\ncase $* in *file-corosync_conf) ;; *) exec /usr/bin/touch "$@" ;; esac\n'
-        f'echo "$1 $2" >>{asks}\n[ "$(wc -l <{asks})" -lt 2 ] || /bin/rmdir {lock}\n'
+        f'echo "$1 $2 $3" >>{asks}\n[ "$(wc -l <{asks})" -lt 2 ] || /bin/rmdir {lock}\n'
     )
     touch.chmod(0o755)
 
     report = start(stage.process("one"), Leave(("pve03",), ("pve01", "pve02"), votes=0))
 
     assert report.state is RunState.DONE, report.steps
-    assert asks.read_text() == "-d @0\n" * 2
+    assert asks.read_text() == "-c -d @0\n" * 2

@@ -365,7 +365,7 @@ def test_no_cluster_is_begun_beside_nodes_that_may_be_in_one() -> None:
     site.world["pve02"].pmxcfs = "hung"
     site.world["pve02"].overrides["conf-local"] = (124, "", "")
 
-    assert site.found(NEW) == [("PFL-E-0037", "pve01"), ("PFL-E-0037", "pve02")]
+    assert site.found(NEW) == [("PFL-E-0037", "pve01"), ("PFL-E-0037", "pve02"), *[("OUT-W-0002", "pve02")] * 2]
     assert site.report(NEW).exit_code is ExitCode.CRITICAL
     found = preflight.founding(site.world.facts(Section.PREFLIGHT), founder=site.candidate(NEW))
     assert [(one.code, one.subject, one.acceptable) for one in found] == [

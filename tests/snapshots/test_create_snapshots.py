@@ -198,7 +198,8 @@ def test_a_storage_of_which_nobody_knows_how_full_it_is_is_a_risk_taken_by_name(
     report = planned(stage.process("one")).report
 
     assert report.refusals == ("SNT-W-0025:local-zfs",)
-    assert [one.evidence for one in report.findings] == [("pve02: pvesm status gave no answer",)]
+    assert [finding.code for finding in report.findings] == ["SNT-W-0025", "OUT-W-0002"]
+    assert report.findings[0].evidence == ("pve02: pvesm status gave no answer",)
     assert planned(stage.process("one"), "100").report.refusals == ()
 
 

@@ -128,7 +128,9 @@ def test_nothing_is_stopped_that_ha_may_start_again_in_the_middle(tmp_path: Path
     for name in made.nodes:
         made[name].overrides["ha-files"] = (124, "", "")
 
-    assert planned(staged(tmp_path / "stage", made).process("one"), back()).report.refusals == ("SNT-E-0029:100",)
+    report = planned(staged(tmp_path / "stage", made).process("one"), back()).report
+
+    assert report.refusals == ("OUT-W-0004:ha.files", "SNT-E-0029:100")
 
 
 def test_a_half_made_snapshot_cannot_be_gone_back_to(tmp_path: Path) -> None:
