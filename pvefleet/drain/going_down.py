@@ -21,8 +21,8 @@ _NOTICE = 3
 """Seconds until a node goes down: the login that has asked for it ends before."""
 _SECONDS = 15.0
 
-# An LRM that is asked to stop leaves its disarm mode and arms the watchdog again. With the shutdown policy freeze or
-# migrate, it then waits without a timeout for the disarmed CRM. Killing an LRM that holds no watchdog resets no node.
+# An LRM that is asked to stop leaves its disarm mode and arms the watchdog again. With the shutdown policy freeze, it
+# then waits without a timeout for the disarmed CRM. Killing an LRM that holds no watchdog resets no node.
 _KILL_DISARMED_LRM = (
     'timeout 5 grep -q \'"mode" *: *"disarm"\' /etc/pve/local/lrm_status && [ ! -e /run/watchdog-mux.active ]'
     " && systemctl kill --signal=KILL pve-ha-lrm"
