@@ -27,6 +27,8 @@ _MOVING = frozenset({"migrate", "relocate", "fence", "recovery"})
 _READS = frozenset({Section.HA})
 _WITHIN = 120.0
 """Seconds. HA works in rounds of 10 s, which no setting changes: disarming takes about 20, arming 30, some more."""
+_MANAGER_LOCK_TIMEOUT = 120.0
+"""After a cluster has been powered on, the CRM waits this long for the manager lock of its previous boot to expire."""
 _PATIENCE = 30.0
 """Seconds for which a cluster may still be coming together that a run was cut off in."""
 _SECONDS = 15.0
@@ -105,7 +107,7 @@ def arm_step(through: str, *, starts: Sequence[str] = ()) -> Step:
         act=(Command(through, ("ha-manager", "crm-command", "arm-ha"), _SECONDS),),
         done=(armed_again,),
         settled=(agents_back, guests_watched),
-        within=_WITHIN,
+        within=_WITHIN + _MANAGER_LOCK_TIMEOUT,
     )
     if not starts:
         return step
