@@ -141,7 +141,8 @@ def _proxy(node: NodeFacts, found: CertificateFacts) -> Iterator[Finding]:
         return
     if served is None:
         said = found.served.problem.message if found.served.problem else ""
-        yield NO_CERTIFICATE_SERVED.finding(node.name, f"pveproxy on {node.name} serves no certificate", [said])
+        fault = "did not answer in time" if found.served.kind is ProblemKind.TIMED_OUT else "serves no certificate"
+        yield NO_CERTIFICATE_SERVED.finding(node.name, f"pveproxy on {node.name} {fault}", [said])
     elif served.fingerprint != meant.fingerprint:
         both = {"served": served, "file": meant}
         message = f"pveproxy on {node.name} does not serve {meant.path}"

@@ -16,6 +16,7 @@ from pvefleet.cluster.timers import cluster_timers
 from pvefleet.core.finding import Finding
 from pvefleet.core.words import duration, span
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.section import Section
 from pvefleet.failover.checks import Wish, clock_of, decide, storages_of
 from pvefleet.failover.decision import NotMoved, Relocated
@@ -120,6 +121,10 @@ def _of_node(
     doubts.update(decision.doubts)
     manager = ha_view(facts, membership(facts)).manager
     ha_seconds = _WITH_MANAGER if manager and manager.master_node == node else _BY_HA
+    # These nodes are not considered as targets, although they may be able to take a guest.
+    undecided = [
+        other.name for other in facts.seen if other.name != node and other.quorum.kind is ProblemKind.TIMED_OUT
+    ]
     for guest in guests:
         row = GuestDrill(guest.vmid, guest.name or "", node, Way.NONE)
         if guest.vmid in going:
@@ -133,6 +138,9 @@ def _of_node(
             row = _held(facts, row, wants, staying[guest.vmid], fate, ha_seconds)
             if fate and fate.unknown and fate.target:
                 doubts[guest.vmid] = can_recover(facts, guest, fate.target).doubts
+        if row.obstacles and undecided:
+            why = f"could not read the quorum on {', '.join(undecided)}"
+            row = GuestDrill(guest.vmid, row.name, node, Way.UNKNOWN, obstacles=(why,))
         if row.way is Way.NONE and guest.vmid in backups:
             there, backup = backups[guest.vmid]
             seconds = _AROUND_A_RESTORE + round(backup.size / _RESTORED)
@@ -195,6 +203,10 @@ def _missed(row: GuestDrill, objectives: Objectives, nodes: Sequence[str]) -> It
         yield kinds.NO_WAY_BACK.finding(subject, f"{subject} would be lost with {row.node}", row.obstacles, node=other)
     elif row.obstacles:
         message = f"{subject} would not just run on without {row.node}: {row.obstacles[0]}"
+        if row.way is Way.UNKNOWN:
+            message = (
+                f"it is unknown whether guest {subject} would recover from the loss of {row.node}: {row.obstacles[0]}"
+            )
         yield kinds.HINDERED.finding(subject, message, row.obstacles[1:], node=row.node)
     age, seconds = row.age_seconds, row.recovery_seconds
     if objectives.rpo is not None and age is not None and age > objectives.rpo:

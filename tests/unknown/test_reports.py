@@ -35,6 +35,8 @@ PARAMETERS = {ParameterKind.NODE: "pve02", ParameterKind.GUEST: "120", Parameter
 """Other parameters get the value of a rehearsal."""
 REPORTS = sorted(name for name in ns.task_names if ns[name].reads and name not in OTHER_SOURCES | PER_RUNBOOK)
 RUNBOOKS = sorted(path.stem for path in (Path(__file__).parents[2] / "runbooks").glob("*.md") if "." not in path.stem)
+UNREAD = re.compile(r"(did|does) not answer|not (read|seen)|could not read|is unknown|no other node could tell")
+"""A finding that appears only because of a timeout must state the timeout, and not a conclusion from it."""
 on_both_clusters = pytest.mark.parametrize("dead_node", [False, True], ids=["healthy", "dead node"])
 
 
@@ -84,6 +86,9 @@ def comparable(result: Result, timeout: Timeout) -> Result:
 def is_honest(result: Result, complete: Result) -> bool:
     if (result.exit_code, result.content) == (complete.exit_code, complete.content):
         return True
+    known = {finding.code for finding in complete.findings}
+    if any(finding.code not in known and not UNREAD.search(finding.message) for finding in result.findings):
+        return False
     says_unknown = names_an_unread_source(result.findings) or re.search(r"\bRBK-|timed out", result.error)
     return bool(says_unknown) and result.exit_code >= ExitCode.WARNING
 
