@@ -78,7 +78,7 @@ def test_resume_does_not_report_success_while_the_failed_step_still_fails(tmp_pa
     failed = change(fleet, SetGuests("100", options=(("max_restart", "3"),)), YES)
     assert isinstance(failed, RunReport)
 
-    with pytest.raises(Refused, match=r"still fails: .*its state is error"):
+    with pytest.raises(Refused, match=r"still fails: .*HA state: error"):
         resume_run(fleet, failed.id, YES)
 
 

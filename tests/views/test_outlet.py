@@ -144,7 +144,7 @@ def test_a_reader_that_stands_still_keeps_no_run_waiting(tmp_path: Path) -> None
             said = told.read()[filled:].decode()
         assert run.wait(30) == 0
     assert said.startswith(f"run {RUN} begun: roll guest 100 back to three\n")
-    assert said.endswith("done: let HA manage vm:100 again (started)\n")
+    assert said.endswith(": verify that VM 100 is running\n")
 
 
 def test_a_view_that_fails_is_no_reason_to_stop(capsys: pytest.CaptureFixture[str]) -> None:
