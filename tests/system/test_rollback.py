@@ -22,11 +22,13 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
 def back(operator: Operator, folder: Path, vmid: str) -> dict[str, str]:
-    """Take a guest back to its snapshot ``kept``; what became of each step."""
+    """Take a guest back to its snapshot ``kept``; return the result of each step before the verification."""
     change = Changing(operator.hosts, folder, "snapshot.rollback", vmid, "kept", "--confirm", f"{vmid} kept")
     code, lines, err = change.end()
     assert code == 0, (lines[-1:], err)
-    return {step["id"]: step["phase"] for step in lines[-1]["steps"]}
+    *steps, verification = lines[-1]["steps"]
+    assert (verification["id"], verification["phase"] in ("done", "already")) == ("verify", True)
+    return {step["id"]: step["phase"] for step in steps}
 
 
 @contextmanager
