@@ -151,7 +151,7 @@ def findings() -> str:
     for kind in CATALOGUE:
         accept = "acceptable" if kind.acceptable else "not acceptable"
         parts.append(f"\n## {kind.code}: {kind.name}\n\n{kind.severity.value}, {accept}\n\n")
-        parts.append(f"{kind.meaning}\n\n*What to do:* {kind.usual_fix}\n")
+        parts.append(f"{kind.meaning}\n\n*What to do:* {kind.markdown_fix}\n")
     return "".join(parts)
 
 

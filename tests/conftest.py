@@ -15,6 +15,11 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from pvefleet.core import program
+
+# Lab tests run `fab`, so code that runs inside pytest prints the same name. This precedes all other product imports.
+program.PROGRAM = "fab"
+
 # What they find has to be seen where they fail.
 pytest.register_assert_rewrite("tests.lab.pve.holding", "tests.support")
 

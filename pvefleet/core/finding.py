@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -26,6 +27,7 @@ class Finding:
         evidence: what was seen, and where: lines of native output or ``node: value``.
         fix: what to do next, ending in a command to paste.
         acceptable: may an operator take this risk by name (``--accept``)?
+        commands: the command lines that *fix* contains, in order.
     """
 
     code: str
@@ -35,3 +37,17 @@ class Finding:
     evidence: tuple[str, ...] = ()
     fix: str = ""
     acceptable: bool = False
+    commands: tuple[str, ...] = ()
+
+
+def fix_parts(fix: str, commands: Sequence[str]) -> list[tuple[str, bool]]:
+    """Split *fix* into its prose and its *commands*, for display. Each part is a text and whether it is a command."""
+    parts: list[tuple[str, bool]] = []
+    rest = fix
+    # Searching backwards keeps a command apart from the same word in the sentence that introduces it.
+    for command in reversed(commands):
+        before, found, after = rest.rpartition(command)
+        if found:
+            parts += [(after.lstrip(".,; "), False), (command, True)]
+            rest = before.rstrip()
+    return [part for part in reversed([*parts, (rest, False)]) if part[0]]

@@ -7,9 +7,11 @@ import shlex
 from collections.abc import Mapping, Sequence
 
 from pvefleet.core.finding import Finding, Severity
+from pvefleet.core.program import with_program_name
 
 _SEVERITY = {"E": Severity.CRITICAL, "W": Severity.WARNING, "I": Severity.INFO}
 _PLACEHOLDER = re.compile(r"\{([a-z]+)\}")
+_COMMAND = re.compile(r"`([^`]+)`")
 
 Named = str | int | Sequence[str]
 """What stands in the place of a placeholder: a word of a command line, or several."""
@@ -21,8 +23,8 @@ class Kind(str):
     Attributes:
         name: what it is, in a few words.
         meaning: what it means for the cluster.
-        fix: what to do next, ending in a command to paste. ``{subject}`` stands for the finding's subject, any other
-            word in braces for what the place that makes the finding names so.
+        fix: what to do next, ending in a command to paste. Each command is enclosed in backticks, as in Markdown.
+            ``{subject}`` is the finding's subject; other placeholders are keyword arguments of :meth:`finding`.
         acceptable: may an operator take the risk by name?
         singly: is it taken for one subject at a time? What is lost for good is not agreed to in one word for all.
     """
@@ -53,7 +55,17 @@ class Kind(str):
 
     @property
     def usual_fix(self) -> str:
-        """The fix as it is told without a cluster: ``{subject}`` is SUBJECT."""
+        """The fix without a cluster's names: ``{subject}`` becomes SUBJECT."""
+        return _filled(_plain(self.fix), {})
+
+    @property
+    def usual_commands(self) -> tuple[str, ...]:
+        """The commands in :attr:`usual_fix`."""
+        return _commands(self.fix, {})
+
+    @property
+    def markdown_fix(self) -> str:
+        """The fix for the manual, with commands as code and the program called pvefleet."""
         return _filled(self.fix, {})
 
     def finding(
@@ -68,10 +80,10 @@ class Kind(str):
             fix: in the place of the kind's own, where what was seen asks for something else; with placeholders as well.
             names: what the placeholders of the fix stand for, beside ``{subject}``.
         """
-        said = {name: _pasted(value) for name, value in {"subject": subject, **names}.items()}
-        return Finding(
-            self.code, self.severity, subject, message, tuple(evidence), _filled(fix or self.fix, said), self.acceptable
-        )
+        values = {name: _pasted(value) for name, value in {"subject": subject, **names}.items()}
+        template = fix or self.fix
+        text, commands = _filled(_plain(template), values), _commands(template, values)
+        return Finding(self.code, self.severity, subject, message, tuple(evidence), text, self.acceptable, commands)
 
     def retold(self, text: str, fix: str) -> str:
         """Return *text*, the kind's fix in another language, with the names that a finding's *fix* has.
@@ -80,7 +92,7 @@ class Kind(str):
         """
         names: list[str] = []
         pattern = ""
-        for at, part in enumerate(_PLACEHOLDER.split(self.fix)):
+        for at, part in enumerate(_PLACEHOLDER.split(_plain(self.fix))):
             if at % 2 == 0:
                 pattern += re.escape(part)
             elif part in names:
@@ -89,7 +101,16 @@ class Kind(str):
                 names.append(part)
                 pattern += f"(?P<{part}>.*?)"
         found = re.fullmatch(pattern, fix, re.DOTALL)
-        return _filled(text, found.groupdict()) if found else fix
+        return _filled(_plain(text), found.groupdict()) if found else fix
+
+
+def _plain(template: str) -> str:
+    """Return a fix template without backticks, and with the name that the program was started with."""
+    return _COMMAND.sub(r"\1", with_program_name(template))
+
+
+def _commands(template: str, names: Mapping[str, str]) -> tuple[str, ...]:
+    return tuple(_filled(command, names) for command in _COMMAND.findall(with_program_name(template)))
 
 
 def _filled(text: str, names: Mapping[str, str]) -> str:

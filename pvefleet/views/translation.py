@@ -8,6 +8,8 @@ from functools import lru_cache
 from importlib.resources import files
 from pathlib import Path
 
+from pvefleet.core.program import with_program_name
+
 DOMAIN = "pvefleet"
 LOCALE = Path(__file__).with_name("locale")
 
@@ -19,9 +21,13 @@ def _(text: str) -> str:
 
 @lru_cache
 def translator(language: str) -> Callable[[str], str]:
-    """Return what turns an English text into one of *language*; a text that is not translated stays as it is."""
+    """Return a function that translates English text into *language*, or keeps it if there is no translation.
+
+    Commands in the result start with the name that the program was started with.
+    """
     catalogue = files("pvefleet.views") / f"locale/{language}/LC_MESSAGES/{DOMAIN}.mo"
     if not catalogue.is_file():
-        return gettext.NullTranslations().gettext
+        return with_program_name
     with catalogue.open("rb") as file:
-        return gettext.GNUTranslations(file).gettext
+        translations = gettext.GNUTranslations(file)
+    return lambda text: with_program_name(translations.gettext(text))

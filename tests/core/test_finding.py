@@ -1,0 +1,31 @@
+"""The commands of a fix are a field of the finding."""
+
+from pvefleet.core.finding import fix_parts
+from pvefleet.findings.kind import Kind
+
+KIND = Kind(
+    "NOD-E-9999",
+    "node is slow",
+    "The node responds slowly.",
+    "Check the uptime on {subject}: `uptime`. Then drain the node: `pvefleet node.drain {subject}`",
+)
+
+
+def test_a_finding_lists_the_commands_of_its_fix():
+    finding = KIND.finding("pve02", "pve02 is slow")
+    assert finding.fix == "Check the uptime on pve02: uptime. Then drain the node: fab node.drain pve02"
+    assert finding.commands == ("uptime", "fab node.drain pve02")
+
+
+def test_a_backtick_in_a_name_does_not_start_a_command():
+    assert KIND.finding("`id`", "slow").commands == ("uptime", "fab node.drain '`id`'")
+
+
+def test_a_fix_is_split_at_its_commands_and_not_at_the_same_word_in_its_prose():
+    finding = KIND.finding("pve02", "pve02 is slow")
+    assert fix_parts(finding.fix, finding.commands) == [
+        ("Check the uptime on pve02:", False),
+        ("uptime", True),
+        ("Then drain the node:", False),
+        ("fab node.drain pve02", True),
+    ]
