@@ -43,8 +43,8 @@ def explain(_, code):
     By the code that stands behind it. The beginning of a code lists all of them.
     Exit codes: 0, 2 there is none.
 
-      fab explain NOD-E-0001
-      fab explain QUO
+      pvefleet explain NOD-E-0001
+      pvefleet explain QUO
     """
     from pvefleet.status.help import explained
 
@@ -58,7 +58,7 @@ def completion(_, shell):
     Tasks, options, nodes, guests, snapshots, runs: from hosts.toml, and from what
     reports have shown before. No node is asked. For fab, inv and pvefleet.
 
-      source <(fab completion bash)
+      source <(pvefleet completion bash)
     """
     from pvefleet.app.completion_scripts import completion_for
 
@@ -72,8 +72,8 @@ def parse(_, parser):
     For scripts. It reads standard input, and asks no node.
     Exit codes: 0, 2 there is no such parser, 13 the text was not understood.
 
-      fab parse guest_conf </etc/pve/qemu-server/100.conf
-      corosync-quorumtool -s | fab parse corosync_quorumtool
+      pvefleet parse guest_conf </etc/pve/qemu-server/100.conf
+      corosync-quorumtool -s | pvefleet parse corosync_quorumtool
     """
     from pvefleet.status.parse_command import parsed
 

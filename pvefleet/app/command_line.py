@@ -10,15 +10,16 @@ import sys
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from invoke import Collection
+from invoke import Collection, Program
 from invoke.exceptions import Exit
 from invoke.parser.argument import Argument
 from invoke.parser.context import ParserContext, to_flag
 from invoke.parser.parser import Parser
 
 from pvefleet.app.task import NODE_ARGUMENT, FleetTask, report_error
-from pvefleet.app.task_list import lists, show_list
+from pvefleet.app.task_list import lists, show_list, show_task_help
 from pvefleet.core.errors import PvefleetError, UsageError
+from pvefleet.core.program import PROGRAM
 
 HOSTS = "H"
 """Fabric's name for ``-H``."""
@@ -167,6 +168,16 @@ def prepare(program: Any, tasks: Collection) -> None:
         report_error(error)
         raise Exit(code=int(error.exit_code)) from error
     program._make_parser = lambda: parser_for(program.argv, program.collection, program.initial_context)
+    program.print_task_help = lambda name: _print_task_help(program, name)
+
+
+def _print_task_help(program: Any, name: str) -> None:
+    """Print our help page for our tasks: Invoke's shows neither positional arguments nor the program's name."""
+    task = program.collection[name]
+    if isinstance(task, FleetTask):
+        show_task_help(task)
+    else:
+        Program.print_task_help(program, name)
 
 
 def parser_for(tokens: Sequence[str], tasks: Collection, core: ParserContext | None = None) -> Parser:
@@ -185,7 +196,7 @@ def prepare_stock(module: str, tasks: Collection) -> None:
         return
     prepare(program, tasks)
     if module == "fabric.main" and (group := _listed(program, tasks)) is not None:
-        show_list(tasks, group, "fab")
+        show_list(tasks, group, PROGRAM)
 
 
 def _listed(program: Any, tasks: Collection) -> str | None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from difflib import get_close_matches
-from inspect import getdoc
 from typing import Any
 
 import invoke
@@ -14,11 +13,10 @@ from invoke.exceptions import ParseError
 from invoke.parser.argument import Argument
 
 from pvefleet.app.command_line import HOSTS, prepare
-from pvefleet.app.task import FleetTask, usage
-from pvefleet.app.task_list import TaskHelpReport, lists, show_list
+from pvefleet.app.task_list import lists, show_list
+from pvefleet.core.program import NAME, PROGRAM
 from pvefleet.core.release import VERSION
 
-NAME = "pvefleet"
 EXECUTOR = "pvefleet.app.executor.FleetExecutor"
 """What fabric.yaml says in a checkout."""
 
@@ -62,7 +60,7 @@ class Program(invoke.Program):
                 raise
             groups = lists(self.collection)
             if unknown[1] in groups:
-                show_list(self.collection, unknown[1], NAME)
+                show_list(self.collection, unknown[1], PROGRAM)
             context = error.context or self.initial_context
             known = [*context.flags, *self.core[0].flags, *self.collection.task_names, *groups]
             near = get_close_matches(unknown[1], known, 1)
@@ -72,18 +70,8 @@ class Program(invoke.Program):
         """Show the lists that are asked for; those of another format or depth are Invoke's."""
         asked = self.args.list.value
         if asked and self.args["list-format"].value == "flat" and not self.args["list-depth"].value:
-            show_list(self.collection, "" if asked is True else asked, NAME)
+            show_list(self.collection, "" if asked is True else asked, PROGRAM)
         super().parse_cleanup()
-
-    def print_task_help(self, name: str) -> None:
-        """Print what to type, words as well; Invoke knows none that may be left out."""
-        task = self.collection[name]
-        if not isinstance(task, FleetTask):
-            super().print_task_help(name)
-            return
-        text = tuple((getdoc(task) or "").splitlines())
-        options = tuple((flag, text or "") for flag, text in self.parser.contexts[name].help_tuples())
-        _show(TaskHelpReport(usage(task), text, options))
 
 
 class NodeSettings(invoke.Config):
@@ -116,10 +104,3 @@ class NodeProgram(Program):
             Argument(names=("t", "connect-timeout"), kind=int, help="Seconds that reaching a node may take."),
             Argument(names=("alone",), kind=bool, default=False, help="Ask no other node: this one's own view."),
         ]
-
-
-def _show(report: TaskHelpReport) -> None:
-    from pvefleet.app.registry import view_of
-    from pvefleet.views.present import present
-
-    present(report, view_of)

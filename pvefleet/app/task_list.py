@@ -4,13 +4,17 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from difflib import get_close_matches
+from inspect import getdoc
 from typing import NoReturn
 
 from invoke import Collection
 from invoke.exceptions import Exit
+from invoke.parser.context import ParserContext
 from invoke.util import helpline
 
+from pvefleet.app.task import FleetTask, report_error, usage
 from pvefleet.core.errors import ExitCode, UsageError
+from pvefleet.core.program import with_program_name
 
 SUBJECTS = {
     "cluster": {
@@ -78,7 +82,6 @@ def task_list(every: Collection, name: str = "") -> TaskListReport:
 def show_list(every: Collection, name: str, program: str) -> NoReturn:
     """Print what is in the group or the subject called so, or the groups where *name* is empty, and end."""
     from pvefleet.app.registry import view_of
-    from pvefleet.app.task import report_error
     from pvefleet.views.present import present
 
     try:
@@ -87,6 +90,24 @@ def show_list(every: Collection, name: str, program: str) -> NoReturn:
         report_error(error)
         raise Exit(code=int(error.exit_code)) from error
     raise Exit
+
+
+def task_help(task: FleetTask) -> TaskHelpReport:
+    """Return the help of *task*, with the name that the program was started with in its commands."""
+    options = ParserContext(args=task.get_arguments()).help_tuples()
+    return TaskHelpReport(
+        usage(task),
+        tuple(with_program_name(getdoc(task) or "").splitlines()),
+        tuple((flag, with_program_name(text or "")) for flag, text in options),
+    )
+
+
+def show_task_help(task: FleetTask) -> None:
+    """Print the usage, the description and the options of *task*."""
+    from pvefleet.app.registry import view_of
+    from pvefleet.views.present import present
+
+    present(task_help(task), view_of)
 
 
 def lists(every: Collection) -> dict[str, dict[str, str]]:

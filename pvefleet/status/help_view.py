@@ -10,6 +10,7 @@ from rich.text import Text
 from pvefleet.app.completion_scripts import CompletionReport
 from pvefleet.app.task_list import TaskHelpReport, TaskListReport
 from pvefleet.core.finding import Severity
+from pvefleet.core.program import PROGRAM
 from pvefleet.status.help import EmergencyReport, ExplainReport
 from pvefleet.views.console import print_led
 from pvefleet.views.rows import Cell, Column, print_rows
@@ -38,7 +39,7 @@ def print_task_list(report: TaskListReport, console: Console) -> None:
 
 def print_task_help(report: TaskHelpReport, console: Console) -> None:
     """Print what to type, the task's text and its options."""
-    console.print(f"Usage: pvefleet {report.usage} [OPTIONS]\n")
+    console.print(f"Usage: {PROGRAM} {report.usage} [OPTIONS]\n")
     for line in report.text:
         console.print(f"  {line}")
     console.print()
