@@ -1,10 +1,11 @@
-"""What is generated under docs/ is what the code says today, and what the commands print fits its schema."""
+"""The generated files under docs/ are up to date, and JSON output matches its schema."""
 
 from __future__ import annotations
 
 import importlib.util
 import io
 import json
+import subprocess
 import sys
 from pathlib import Path
 from types import ModuleType
@@ -37,7 +38,12 @@ def generate() -> ModuleType:
 
 
 def test_every_generated_file_is_up_to_date() -> None:
-    assert list(generate().stale()) == [], "run: .venv/bin/inv docs"
+    # The program is called fab inside pytest, and pvefleet in a separate process.
+    command = [sys.executable, "-m", "docs.generate", "--check"]
+    done = subprocess.run(command, cwd=DOCS.parent, capture_output=True, text=True, check=False)
+
+    assert done.returncode == 0, done.stderr
+    assert done.stdout.splitlines() == [], "run: .venv/bin/inv docs"
 
 
 def test_codes_are_unique_and_well_formed() -> None:
