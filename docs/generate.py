@@ -146,8 +146,9 @@ _HEAD = """\
 This page lists every finding. `pvefleet explain NOD-E-0001` prints one entry in a terminal.
 
 A finding's code never changes its meaning. The middle letter is the severity: E is critical (exit code 5), W is a
-warning (exit code 4), and I is information (exit code 0). Placeholders in capitals, such as SUBJECT, are replaced by real
-names in a report. If an *acceptable* finding blocks a change, you can continue with `--accept CODE[:SUBJECT]=REASON`.
+warning (exit code 4), and I is information (exit code 0). Placeholders in capitals, such as SUBJECT, are replaced by
+real names in a report. If an *acceptable* finding blocks a change, you can continue with
+`--accept CODE[:SUBJECT]=REASON`.
 """
 
 
@@ -257,7 +258,7 @@ def write() -> list[Path]:
 
 if __name__ == "__main__":
     # Pictures show local times, so they must not depend on the time zone of the machine that generates them.
-    os.environ["TZ"] = "UTC"
+    os.environ["TZ"] = "UTC"  # noqa: TID251
     time.tzset()
     for outdated in stale() if sys.argv[1:] == ["--check"] else write():
-        print(outdated)
+        sys.stdout.write(f"{outdated}\n")
