@@ -6,309 +6,332 @@ from pvefleet.findings.kind import Kind
 
 NO_SUCH_CLUSTER = Kind(
     "PFL-E-0001",
-    "there is no such cluster yet",
-    "None of the nodes that hosts.toml lists for it has a corosync.conf of that name.",
-    "Begin it on one node: fab -H {node} cluster.create {subject}",
+    "cluster does not exist yet",
+    "None of the nodes that hosts.toml lists for this cluster has a corosync.conf with that cluster name.",
+    "Create the cluster on one node: `pvefleet -H {node} cluster.create {subject}`",
 )
 
 ALREADY_A_MEMBER = Kind(
     "PFL-I-0002",
-    "the node is a member already",
-    "There is nothing to do for it.",
-    "Nothing has to be done. See it among the others: fab cluster.nodes",
+    "node is already a cluster member",
+    "The node does not need to join the cluster.",
+    "No action is needed. List the cluster's nodes: `pvefleet cluster.nodes`",
 )
 
 CLUSTER_NAME_TAKEN = Kind(
     "PFL-E-0003",
-    "there is a cluster of that name already",
-    "A second one of the same name could not be told from it.",
-    "Join it instead: fab -H {node} cluster.join",
+    "cluster name is already in use",
+    "A second cluster with the same name could not be distinguished from the existing cluster.",
+    "Join the existing cluster instead: `pvefleet -H {node} cluster.join`",
 )
 
 NODE_SAYS_TOO_LITTLE = Kind(
     "PFL-E-0004",
-    "the node does not say all that has to be known",
-    "It was not read, or something that decides whether it can be in a cluster was not.",
-    "See why: fab -H {subject} cluster.nodes",
+    "required node information could not be read",
+    "The node, or a data source on the node, could not be read, so it is unknown whether the node can be part of a "
+    "cluster.",
+    "Check why {subject} could not be read: `pvefleet -H {subject} cluster.nodes`",
 )
 
 LITTLE_ROOM_FOR_PMXCFS = Kind(
     "PFL-W-0005",
-    "little room for the cluster file system",
-    "A join keeps a copy of the node's old database beside the new one, which grows with the cluster.",
-    "Make room below /var/lib. On {subject}: df -h /var/lib",
+    "low disk space for the pmxcfs database",
+    "A join keeps a backup of the node's old pmxcfs database next to the new database, which grows with the cluster.",
+    "Free up disk space under /var/lib. Check the usage on {subject}: `df -h /var/lib`",
     acceptable=True,
 )
 
 JOIN_BROKE_OFF = Kind(
     "PFL-E-0006",
-    "a join broke off",
-    "The cluster's nodelist has the node and counts its vote, but the node has not got the cluster's files: it was "
-    "set up anew, or its join broke off.",
-    "It is taken out of the nodelist, and joins again: fab -H {subject} cluster.join",
+    "incomplete cluster join",
+    "The node is in the corosync nodelist and its vote is counted, but the node does not have the cluster's "
+    "configuration files. The node was reinstalled, or its join was interrupted.",
+    "Repeat the join, which first removes the stale nodelist entry: `pvefleet -H {subject} cluster.join`",
 )
 
 AWAY_FROM_ITS_CLUSTER = Kind(
     "PFL-E-0007",
-    "the node is away from its cluster",
-    "The nodelist has it and it has the cluster's files: it needs its corosync back, not a join.",
-    "fab cluster.refresh-node {subject}",
+    "node is already in the cluster but offline",
+    "The node is in the corosync nodelist and has the cluster's configuration files. Corosync on the node must be "
+    "repaired; the node does not need to join again.",
+    "Bring {subject} back into the corosync membership: `pvefleet cluster.refresh-node {subject}`",
 )
 
 CLUSTER_LEFTOVERS = Kind(
     "PFL-E-0008",
-    "leftovers of a cluster",
-    "The node was in a cluster, or on its way into one. With its old key or configuration it cannot join.",
-    "fab -H {subject} cluster.reset",
+    "node has leftover cluster configuration",
+    "The node was in a cluster or had started to join one. The node cannot join while it has the old corosync key or "
+    "configuration.",
+    "Remove the old cluster configuration from {subject}: `pvefleet -H {subject} cluster.reset`",
 )
 
 JOINING_NODE_HAS_GUESTS = Kind(
     "PFL-E-0009",
-    "the node has guests",
-    "A join replaces all of /etc/pve: their configurations would be gone. Also those count that an earlier cluster "
-    "has left below /etc/pve/nodes.",
-    "Back them up, remove them, and restore them in the cluster afterwards. On {subject}: vzdump --all 1",
+    "joining node has guests",
+    "A join replaces all of /etc/pve on the node, so its guest configurations would be lost. This includes "
+    "configurations that a previous cluster left under /etc/pve/nodes.",
+    "Back up the guests, remove them, and restore them in the cluster after the join. Start the backup on {subject}: "
+    "`vzdump --all 1`",
 )
 
 JOINING_NAME_RESOLVES_WRONG = Kind(
     "PFL-E-0010",
-    "the node's name does not resolve to an address of its own",
-    "The cluster file system does not start where the name resolves to a loopback address, or not at all.",
-    "Correct its line, and remove 127.0.1.1. On {subject}: nano /etc/hosts",
+    "hostname does not resolve to an address of the node",
+    "pmxcfs (/etc/pve) does not start if the hostname resolves to a loopback address or does not resolve at all.",
+    "Correct the entry for the hostname and remove any 127.0.1.1 entry on {subject}: `nano /etc/hosts`",
 )
 
 LINK_ADDRESS_DOES_NOT_FIT = Kind(
     "PFL-E-0011",
-    "an address of a link does not fit",
-    "Every node needs an address of its own on each link that the cluster has, and on no other.",
-    "Correct links of {node} in hosts.toml, then: fab -H {node} cluster.preflight",
+    "corosync link address is missing or invalid",
+    "Each node needs its own address on every corosync link of the cluster, and must not have an address for any "
+    "other link.",
+    "Correct the links of {node} in hosts.toml, then repeat the pre-checks: `pvefleet -H {node} cluster.preflight`",
 )
 
 GUESTS_OF_NAMESAKE = Kind(
     "PFL-W-0012",
-    "guests of an earlier node of that name",
-    "What lies below /etc/pve/nodes/NAME of the cluster is taken for the newcomer's: it would own these guests, "
-    "whose disks it may not have.",
-    "Move their configurations to a node that has their disks, or accept it for {subject}. What is there, on "
-    "{member}: ls /etc/pve/nodes/{name}/qemu-server /etc/pve/nodes/{name}/lxc",
+    "cluster has guests of a former node with the same name",
+    "The joining node would own all guests under /etc/pve/nodes/NAME in the cluster, although it may not have their "
+    "disks.",
+    "Move the guest configurations to a node that has the disks, or accept this finding for {subject}. List the "
+    "configurations on {member}: `ls /etc/pve/nodes/{name}/qemu-server /etc/pve/nodes/{name}/lxc`",
     acceptable=True,
 )
 
 OWN_CONFIGURATION_REPLACED = Kind(
     "PFL-W-0013",
-    "the node's own configuration is replaced",
-    "Storages, jobs, users, firewall rules: with the join the node has the cluster's, and its own are gone. Where "
-    "both have a storage of one name, the cluster's definition holds.",
-    "Keep what is still needed: fab -H {subject} cluster.backup",
+    "join replaces the node's local configuration",
+    "The join replaces the node's storage definitions, jobs, users and firewall rules with those of the cluster. If "
+    "both define a storage with the same ID, the cluster's definition applies.",
+    "Back up the configuration that you still need: `pvefleet -H {subject} cluster.backup`",
 )
 
 STORAGE_MISSING = Kind(
     "PFL-W-0014",
-    "a storage of the cluster is not there",
-    "The cluster has it on all nodes, on their own disks. On this node it would be shown as broken.",
-    "Make it there, or name the nodes that have it. On {member}: pvesm set {storage} --nodes {nodes}",
+    "cluster storage is missing on the joining node",
+    "The cluster expects this local storage to exist on every node. The storage would be shown as unavailable on the "
+    "joining node.",
+    "Create the storage on the joining node, or restrict it to the nodes that have it. To restrict it, run on "
+    "{member}: `pvesm set {storage} --nodes {nodes}`",
 )
 
 BRIDGE_MISSING = Kind(
     "PFL-W-0015",
-    "a bridge is missing",
-    "Guests that use it cannot be started on this node or moved to it.",
-    "Make it there. On {subject}: nano /etc/network/interfaces && ifreload -a",
+    "network bridge is missing on the joining node",
+    "Guests that use the bridge cannot be started on this node or migrated to it.",
+    "Create the bridge on {subject}: `nano /etc/network/interfaces && ifreload -a`",
 )
 
 OTHER_MAJOR_RELEASE = Kind(
     "PFL-E-0016",
-    "another major release of Proxmox VE",
-    "Nodes of different major releases work together only while a cluster is being upgraded.",
-    "Upgrade or install the older one first. Who has which: fab cluster.nodes",
+    "Proxmox VE major versions differ",
+    "Mixed major versions are supported only while a cluster is being upgraded.",
+    "Upgrade or reinstall the node with the older version first. List the versions: `pvefleet cluster.nodes`",
 )
 
 OTHER_PVE_VERSION = Kind(
     "PFL-W-0017",
-    "another version of Proxmox VE",
-    "It works, but guests move from older to newer nodes only.",
-    "On {node}: apt update && apt full-upgrade",
+    "Proxmox VE versions differ",
+    "The join works, but guest migration is supported only from older to newer versions.",
+    "Update the packages on {node}: `apt update && apt full-upgrade`",
 )
 
 CLOCKS_DIFFER = Kind(
     "PFL-W-0018",
-    "clocks differ",
-    "Certificates, HA and replication go by the time; the new certificate may not be valid yet for the others.",
-    "On {subject}: chronyc tracking; chronyc makestep",
+    "node clocks differ",
+    "Certificates, HA and replication depend on synchronized clocks. The other nodes may reject the joining node's "
+    "new certificate as not yet valid.",
+    "Check and correct the clock on {subject}: `chronyc tracking; chronyc makestep`",
     acceptable=True,
 )
 
 CLUSTER_WITHOUT_QUORUM = Kind(
     "PFL-E-0019",
-    "the cluster has no quorum",
-    "Without it nothing can be added.",
-    "See who is away: fab cluster.status",
+    "cluster is not quorate",
+    "A node cannot be added to a cluster that is not quorate.",
+    "Check which nodes are offline: `pvefleet cluster.status`",
 )
 
 CLUSTER_INCOMPLETE = Kind(
     "PFL-E-0020",
-    "the cluster is not whole",
-    "A node that sleeps through a change of the nodelist does not come back by itself.",
-    "Bring the node back, or remove it from the cluster first: fab cluster.status",
+    "cluster nodes are offline or out of sync",
+    "A node that misses a change of the corosync nodelist does not rejoin the cluster automatically.",
+    "Bring the affected node back online, or remove it from the cluster first. Check the nodes: `pvefleet "
+    "cluster.status`",
 )
 
 CLUSTER_HAS_QDEVICE = Kind(
     "PFL-E-0021",
-    "the cluster has a QDevice",
-    "Its votes depend on the number of nodes: it is removed before a node is added, and set up again afterwards.",
-    "Have it taken out, and set up again afterwards: fab -H {nodes} cluster.join --redo-qdevice",
+    "QDevice must be removed before a join",
+    "The number of QDevice votes depends on the number of nodes. The QDevice must be removed before a node is added, "
+    "and set up again afterwards.",
+    "Let the join remove the QDevice and set it up again: `pvefleet -H {nodes} cluster.join --redo-qdevice`",
 )
 
 NO_QUORUM_UNTIL_SECOND = Kind(
     "PFL-W-0022",
-    "no quorum until the second node is up",
-    "From one node to two this cannot be avoided: two votes are needed as soon as the second one is listed. If it "
-    "does not come up, the first one's /etc/pve is read-only until it expects one vote and the entry is removed.",
-    "Nothing, where it comes up. Else the run has the way back: fab run.list",
+    "cluster is not quorate until the second node is online",
+    "This is unavoidable when a cluster grows from one node to two: quorum needs two votes as soon as the second node "
+    "is in the nodelist. If the second node does not come online, /etc/pve on the first node is read-only until "
+    "expected votes is set to 1 and the nodelist entry is removed.",
+    "No action is needed if the second node comes online. Otherwise, undo the join. Find its run ID: `pvefleet "
+    "run.list`",
 )
 
 CLUSTER_WOULD_LOSE_QUORUM = Kind(
     "PFL-E-0023",
-    "the cluster would lose its quorum",
-    "Its votes do not suffice from the moment when the nodelist has the newcomer until that has come up.",
-    "Let {subject} join with fewer votes, or bring the nodes back that are away: fab cluster.status",
+    "join would cause a loss of quorum",
+    "The cluster would have too few votes from the moment the joining node is added to the nodelist until that node "
+    "is online.",
+    "Join {subject} with fewer votes, or bring the offline nodes back first. Check the nodes: `pvefleet "
+    "cluster.status`",
 )
 
 NODELIST_BEING_CHANGED = Kind(
     "PFL-E-0024",
-    "somebody else changes the nodelist",
-    "The lock that pvecm takes is held: two joins at once leave one of them hanging for ever.",
-    "Wait until it has gone; it lasts two minutes at most after its holder has died: fab run.list",
+    "another process is changing the corosync nodelist",
+    "The pvecm lock on corosync.conf is held. If two joins run at the same time, one of them hangs indefinitely.",
+    "Wait until the lock is released. A stale lock expires within two minutes. Check for active runs: `pvefleet "
+    "run.list`",
 )
 
 SSH_PORT_CLOSED = Kind(
     "PFL-E-0025",
-    "a node takes no SSH connections from others",
-    "Joins, migrations and replication go over SSH between the nodes.",
-    "See to firewalls and routes. What listens there: fab -H {nodes} cluster.exec -- ss -tln",
+    "SSH port is unreachable from other nodes",
+    "Joins, migration and replication use SSH between the nodes.",
+    "Check the firewalls and routes, and list the listening ports: `pvefleet -H {nodes} cluster.exec -- ss -tln`",
 )
 
 COROSYNC_PACKETS_LOST = Kind(
     "PFL-E-0026",
-    "corosync's packets do not arrive",
-    "The node would be listed and never come up: its join would wait for quorum for ever.",
-    "Let UDP through, from port 5405 on, one port per link: firewalls, VLANs, routes. Then look again: fab -H "
-    "{nodes} cluster.preflight",
+    "corosync UDP traffic is blocked",
+    "The node would be added to the nodelist but never come online, and the join would wait for quorum indefinitely.",
+    "Allow UDP between the nodes, one port per link starting at 5405. Check firewalls, VLANs and routes, then repeat "
+    "the pre-checks: `pvefleet -H {nodes} cluster.preflight`",
 )
 
 API_PORT_CLOSED = Kind(
     "PFL-W-0027",
-    "a node takes no API connections from others",
-    "Nodes show one another's guests and consoles over TCP port 8006; a join with a password goes over it as well.",
-    "See to firewalls and routes. Does it run there? fab -H {nodes} cluster.exec -- systemctl status pveproxy",
+    "API port is unreachable from other nodes",
+    "Nodes use TCP port 8006 to show each other's guests and consoles. A join with a password also uses this port.",
+    "Check the firewalls and routes, and check that pveproxy is running: `pvefleet -H {nodes} cluster.exec -- "
+    "systemctl status pveproxy`",
 )
 
 FULL_PACKETS_LOST = Kind(
     "PFL-W-0028",
-    "full packets do not arrive in one piece",
-    "Somewhere between the two a smaller MTU holds. corosync copes with that; storage and migration stall.",
-    "Set the same MTU on all interfaces and switches of the link, then look again: fab -H {nodes} cluster.preflight",
+    "MTU mismatch between nodes",
+    "The path between the nodes has a smaller MTU than their interfaces. Corosync adapts to this, but storage and "
+    "migration traffic stalls.",
+    "Set the same MTU on all interfaces and switches of the link, then repeat the pre-checks: `pvefleet -H {nodes} "
+    "cluster.preflight`",
     acceptable=True,
 )
 
 NETWORK_SLOW = Kind(
     "PFL-W-0029",
-    "the network is slow for corosync",
-    "Up to 5 ms between all nodes work well; from 10 ms on a cluster of more than three hardly holds.",
-    "Give corosync a network of its own, without storage or backup traffic, then look again: fab -H {nodes} "
-    "cluster.preflight",
+    "network latency is too high for corosync",
+    "Corosync works well with a latency of up to 5 ms between all nodes. At 10 ms or more, a cluster of more than "
+    "three nodes is unlikely to be stable.",
+    "Give corosync a dedicated network without storage or backup traffic, then repeat the pre-checks: `pvefleet -H "
+    "{nodes} cluster.preflight`",
     acceptable=True,
 )
 
 NETWORK_UNMEASURED = Kind(
     "PFL-W-0030",
-    "latency and packet size are not known",
-    "The far end does not reply to ping, although corosync's packets may arrive.",
-    "Let ICMP echo through between the nodes, then look again: fab -H {nodes} cluster.preflight",
+    "latency and MTU could not be measured",
+    "The target node does not reply to ping. Corosync packets may still arrive.",
+    "Allow ICMP echo between the nodes, then repeat the pre-checks: `pvefleet -H {nodes} cluster.preflight`",
 )
 
 NAME_MEANS_ANOTHER = Kind(
     "PFL-W-0031",
-    "a node's name means something else on another node",
-    "Proxmox VE finds nodes by the cluster's own list; scripts, consoles and people go by names.",
-    "Make /etc/hosts or DNS agree on all of them: fab -H {nodes} cluster.exec -- getent hosts {name}",
+    "hostname resolves incorrectly on another node",
+    "Proxmox VE finds nodes through the cluster's member list, but scripts, consoles and operators rely on name "
+    "resolution.",
+    "Make /etc/hosts or DNS consistent on all nodes. Compare the results: `pvefleet -H {nodes} cluster.exec -- getent "
+    "hosts {name}`",
 )
 
 SSH_KEYS_NOT_EXCHANGED = Kind(
     "PFL-I-0032",
-    "SSH keys are not exchanged yet",
-    "Nodes of a cluster log in to one another by key.",
-    "A join exchanges them: fab -H {nodes} cluster.join --plan",
+    "SSH keys have not been exchanged yet",
+    "Cluster nodes log in to each other with SSH keys.",
+    "The join exchanges the keys. Preview the join: `pvefleet -H {nodes} cluster.join --plan`",
 )
 
 REACH_UNKNOWN = Kind(
     "PFL-W-0033",
-    "a node was not asked whom it reaches",
-    "What it sends may arrive or not: nobody has looked.",
-    "It takes python3 on {subject}; the evidence says why it failed. Look again: fab -H {nodes} cluster.preflight",
+    "connectivity test could not run on a node",
+    "It is unknown whether traffic from this node reaches the other nodes.",
+    "The test needs python3 on {subject}. Fix the error shown in the evidence, then repeat the pre-checks: `pvefleet "
+    "-H {nodes} cluster.preflight`",
     acceptable=True,
 )
 
 NO_CLUSTER_YET = Kind(
     "PFL-I-0034",
-    "there is no cluster yet",
-    "The first node that is named would begin it; the others would join.",
-    "fab -H {subject} cluster.create {cluster}",
+    "cluster has not been created yet",
+    "The cluster would be created on the first node that you named, and the other nodes would join it.",
+    "Create the cluster: `pvefleet -H {subject} cluster.create {cluster}`",
 )
 
 COROSYNC_PACKETS_UNKNOWN = Kind(
     "PFL-W-0035",
-    "it is not known whether corosync's packets arrive",
-    "The two nodes were not asked at the same time: one was slow to begin.",
-    "Look again: fab -H {nodes} cluster.preflight",
+    "corosync connectivity test was inconclusive",
+    "The test did not run on both nodes at the same time, because one node was slow to start it.",
+    "Repeat the pre-checks: `pvefleet -H {nodes} cluster.preflight`",
     acceptable=True,
 )
 
 ACCEPTANCE_TEST_FAILS = Kind(
     "PFL-E-0036",
-    "a test of the acceptance suite fails",
-    "tests/acceptance looks at a part of the same things, in its own way.",
-    "See all that it says: fab -H {subject} cluster.preflight --with-testinfra",
+    "acceptance test failed",
+    "The testinfra acceptance suite independently repeats some of the pre-checks.",
+    "Show the results of the acceptance suite: `pvefleet -H {subject} cluster.preflight --with-testinfra`",
     acceptable=True,
 )
 
 CLUSTER_MAYBE_THERE = Kind(
     "PFL-E-0037",
-    "the cluster may be there already",
-    "A node that hosts.toml lists for it does not say whether it is a member. A second cluster of the same name "
-    "could not be told from the first, and their nodes would take each other's configuration.",
-    "Accept it for {subject} if you know that it was never in a cluster. See why it is silent: fab -H {subject} "
-    "cluster.nodes",
+    "cluster may already exist",
+    "The membership of a node that hosts.toml lists for this cluster could not be read. A second cluster with the "
+    "same name could not be distinguished from the first, and their nodes would take over each other's configuration.",
+    "If you know that {subject} has never been in a cluster, accept this finding for that node. Otherwise, check why "
+    "the node could not be read: `pvefleet -H {subject} cluster.nodes`",
     acceptable=True,
 )
 
 OTHER_COROSYNC_VERSION = Kind(
     "PFL-W-0038",
-    "another version of corosync",
-    "It works, but changes of corosync.conf are refused until all nodes have one version.",
-    "On {node}: apt update && apt full-upgrade",
+    "corosync versions differ",
+    "The join works, but changes to corosync.conf are refused until all nodes run the same corosync version.",
+    "Update the packages on {node}: `apt update && apt full-upgrade`",
 )
 
 MEMBERS_LINK_DOWN = Kind(
     "PFL-W-0039",
-    "a link between members is down",
-    "The others carry the traffic, and there is none to spare while the cluster takes in a node.",
-    "Cable, switch port, address or firewall of {subject}: fab cluster.links",
+    "corosync link between cluster members is down",
+    "The remaining links carry the corosync traffic, so redundancy is reduced while the new node joins.",
+    "Check the cable, switch port, address and firewall of {subject}. Show the link states: `pvefleet cluster.links`",
 )
 
 TASKS_RUNNING = Kind(
     "PFL-W-0040",
-    "tasks run on the node",
-    "/etc/pve goes away for some seconds, and on a node that joins it comes back as the cluster's: a task that "
-    "needs it fails.",
-    "Wait until they have ended. On {subject}: pvenode task list --source active",
+    "tasks are running on the node",
+    "/etc/pve is unavailable for a few seconds, and on a joining node it is replaced with the cluster's contents. "
+    "Tasks that need /etc/pve will fail.",
+    "Wait for the tasks to finish. List them on {subject}: `pvenode task list --source active`",
 )
 
 PACKETS_LOST = Kind(
     "PFL-W-0041",
-    "packets are lost on a link",
-    "Corosync sends again what does not arrive, and takes a node for dead where that happens too often.",
-    "See to cable, switch port, duplex and load of {subject}, then look again: fab -H {nodes} cluster.preflight",
+    "packet loss on a corosync link",
+    "Corosync retransmits lost packets, and declares a node failed if packets are lost too often.",
+    "Check the cable, switch port, duplex setting and load of {subject}, then repeat the pre-checks: `pvefleet -H "
+    "{nodes} cluster.preflight`",
     acceptable=True,
 )
 """What ``cluster.preflight`` says, and what ``cluster.create`` and ``cluster.join`` refuse for."""

@@ -12,7 +12,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 
 NO_LINK = "none"
 """What stands in the place of an address where a node is not to have the link."""
-_FORM = "--address pve04:0=10.77.0.4"
+_FORM = "example: --address pve04:0=10.77.0.4"
 
 
 def candidates(entries: Sequence[NodeEntry], addresses: Iterable[str] = (), *, votes: int = 1) -> tuple[Candidate, ...]:
@@ -27,9 +27,9 @@ def candidates(entries: Sequence[NodeEntry], addresses: Iterable[str] = (), *, v
         typed, colon, link = where.rpartition(":")
         name = key_of(typed, entries)
         if not equals or not colon or not address or not link.isdecimal():
-            raise UsageError(f"--address takes NODE:LINK=IP, not {text!r}", hint=_FORM)
+            raise UsageError(f"invalid --address {text!r}: expected NODE:LINK=IP", hint=_FORM)
         if name not in links:
-            raise UsageError(f"--address names {name}, which is none of {', '.join(links)}", hint=_FORM)
+            raise UsageError(f"--address: {name} is not one of the selected nodes ({', '.join(links)})", hint=_FORM)
         links[name][int(link)] = address
     return tuple(
         Candidate(name, tuple(one for one in sorted(found.items()) if one[1] != NO_LINK), votes)

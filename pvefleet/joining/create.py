@@ -10,6 +10,7 @@ from typing import ClassVar
 from pvefleet.cluster.detached_tasks import idle
 from pvefleet.cluster.preflight import Candidate
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -48,17 +49,17 @@ class Create(Procedure[Premise]):
 
     def summary_of(self, premise: Premise) -> str:
         """Return the same with what the plan knows."""
-        return f"create the cluster {premise.cluster} on {self.founder.name}"
+        return f"create cluster {premise.cluster} on {self.founder.name}"
 
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab cluster.preflight"
+        return f"{PROGRAM} cluster.preflight"
 
     @property
     def afterwards(self) -> tuple[str, ...]:
         """What comes next."""
-        return ("to let another node join: fab -H NODE cluster.join",)
+        return (f"To add another node to the cluster: {PROGRAM} -H NODE cluster.join",)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what speaks against it."""
@@ -76,7 +77,7 @@ class Create(Procedure[Premise]):
             (
                 Step(
                     id=f"create/{node}",
-                    title=f"create the cluster {premise.cluster} on {node}",
+                    title=f"create cluster {premise.cluster} on {node}",
                     reads=frozenset({Section.TASKS}),
                     gate=(partial(idle, node=node, task=_TASK),),
                     # What starts it looks once more whether an earlier one still runs.

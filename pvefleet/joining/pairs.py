@@ -51,15 +51,15 @@ def look(
             return Heard(json.loads(result.stdout), clock())
         except ValueError:
             said = result.error_text.strip().splitlines()
-            why = said[-1] if said else f"it exited {result.exit}"
-            raise OutcomeUnknown(node.name, f"{node.name} does not say what it reaches: {why}") from None
+            why = said[-1] if said else f"exit code {result.exit}"
+            raise OutcomeUnknown(node.name, f"the connectivity test on {node.name} returned no result: {why}") from None
 
     outcomes = fan_out(ask)
     heard = {one.name: outcome.value for one, outcome in zip(participants, outcomes, strict=True) if outcome.value}
     silent = []
     for outcome in outcomes:
         if outcome.value is None:
-            error = outcome.error or TimedOut(outcome.node, "it did not answer in time", seconds=outcome.seconds)
+            error = outcome.error or TimedOut(outcome.node, "the connectivity test timed out", seconds=outcome.seconds)
             silent.append((outcome.node, error.message))
     pairs = tuple(
         _pair(source, target, at, heard)

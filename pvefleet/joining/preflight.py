@@ -59,7 +59,7 @@ def findings(
     """
     record = cluster_conf(facts)
     if record is None:
-        message = f"no node that was read is in a cluster called {facts.cluster}"
+        message = f"cluster {facts.cluster} was not found on any node that could be read"
         first = next((node.name for node in facts.nodes if node.name not in {one.name for one in joiners}), "")
         yield NO_SUCH_CLUSTER.finding(facts.cluster, message, node=first or joiners[0].name)
         return
@@ -67,10 +67,10 @@ def findings(
     for joiner in joiners:
         how = standing(facts, joiner.name)
         if how is Standing.MEMBER:
-            yield ALREADY_A_MEMBER.finding(joiner.name, f"{joiner.name} is a member of {facts.cluster} already")
+            yield ALREADY_A_MEMBER.finding(joiner.name, f"{joiner.name} is already a member of cluster {facts.cluster}")
         elif how is Standing.AWAY:
             yield AWAY_FROM_ITS_CLUSTER.finding(
-                joiner.name, f"{joiner.name} is a node of {facts.cluster}, and away from it"
+                joiner.name, f"{joiner.name} already belongs to cluster {facts.cluster}, but is offline in corosync"
             )
         else:
             coming.append(joiner)
@@ -79,7 +79,8 @@ def findings(
     # A join takes them out of the nodelist first: all else is judged by how things are then.
     listed = [joiner.name for joiner in coming if standing(facts, joiner.name) is Standing.HALF_JOINED]
     for name in listed:
-        yield JOIN_BROKE_OFF.finding(name, f"{facts.cluster} lists {name}, which is not in it: a join broke off")
+        message = f"{name} is in the nodelist of cluster {facts.cluster}, but has not completed its join"
+        yield JOIN_BROKE_OFF.finding(name, message)
     facts = unlisted(facts, listed)
     record = cluster_conf(facts) or record
     inside = members(facts)
@@ -100,19 +101,21 @@ def _of_the_cluster(
     """
     main = membership(inside).main
     if main is None or not main.quorate:
-        how = "has quorum" if main else "says whether it has quorum"
-        yield CLUSTER_WITHOUT_QUORUM.finding(inside.cluster, f"no member of {inside.cluster} {how}")
+        problem = "is not quorate" if main else "may not be quorate: no member reported its quorum status"
+        yield CLUSTER_WITHOUT_QUORUM.finding(inside.cluster, f"cluster {inside.cluster} {problem}")
         return
     # Whom the nodelist has beyond these is a finding of its own: half joined, or missing in hosts.toml.
     checks = (cluster_health.members_whole, cluster_health.one_config) if len(inside.nodes) == len(conf.nodes) else ()
     for check in checks:
         verdict = check(inside)
         if not verdict.met:
-            yield CLUSTER_INCOMPLETE.finding(inside.cluster, f"{inside.cluster} is not whole: {verdict.why}")
+            message = f"cluster {inside.cluster} is not ready for a join: {verdict.why}"
+            yield CLUSTER_INCOMPLETE.finding(inside.cluster, message)
             return
     if conf.qdevice is not None:
         # Its votes are for another number of nodes once somebody has joined.
-        message, coming = f"{inside.cluster} has a QDevice, {conf.qdevice.host}", ",".join(one.name for one in joiners)
+        message = f"cluster {inside.cluster} has a QDevice ({conf.qdevice.host}), which must be removed for the join"
+        coming = ",".join(joiner.name for joiner in joiners)
         yield CLUSTER_HAS_QDEVICE.finding(inside.cluster, message, nodes=coming)
     yield from _votes(inside, conf, joiners, before)
     peers = membership(inside)
@@ -122,8 +125,9 @@ def _of_the_cluster(
     yield from _authkeys(inside)
     files = {node.name: node.preflight.files.value for node in inside.seen if node.preflight}
     if any(one.locked for one in files.values() if one):
-        evidence = [f"seen on {', '.join(name for name, one in files.items() if one and one.locked)}"]
-        yield NODELIST_BEING_CHANGED.finding(inside.cluster, "somebody is changing the nodelist right now", evidence)
+        evidence = [f"lock found on {', '.join(name for name, one in files.items() if one and one.locked)}"]
+        message = "corosync.conf is locked: another process is changing the nodelist"
+        yield NODELIST_BEING_CHANGED.finding(inside.cluster, message, evidence)
 
 
 def _votes(
@@ -141,7 +145,10 @@ def _votes(
         needed = (expected + joiner.votes) // 2 + 1
         if present < needed:
             first = len(conf.nodes) + len(before) + at == 1
-            message = f"{inside.cluster} has no quorum until {joiner.name} is up: {present} votes of {needed}"
+            message = (
+                f"cluster {inside.cluster} will not be quorate until {joiner.name} is online: "
+                f"{present} of {needed} required votes"
+            )
             yield (NO_QUORUM_UNTIL_SECOND if first else CLUSTER_WOULD_LOSE_QUORUM).finding(joiner.name, message)
         present, expected = present + joiner.votes, expected + joiner.votes
 
@@ -172,13 +179,13 @@ def founding(facts: ClusterFacts, *, founder: Candidate, joiners: Sequence[Candi
     """
     if cluster_conf(facts) is not None:
         inside = ", ".join(node.name for node in members(facts).nodes)
-        message = f"there is a cluster called {facts.cluster} already"
-        yield CLUSTER_NAME_TAKEN.finding(facts.cluster, message, [inside], node=founder.name)
+        message = f"a cluster named {facts.cluster} already exists"
+        yield CLUSTER_NAME_TAKEN.finding(facts.cluster, message, [f"members: {inside}"], node=founder.name)
     else:
         judged = {founder.name, *(one.name for one in joiners)}
         for name in silent(facts):
             if name not in judged:
-                message = f"{name} does not say whether it is in a cluster called {facts.cluster}"
+                message = f"could not determine whether {name} is already in a cluster named {facts.cluster}"
                 yield CLUSTER_MAYBE_THERE.finding(name, message)
     yield from preflight_node.findings(facts, founder, may_have_guests=True)
 
@@ -187,7 +194,7 @@ def gathering(facts: ClusterFacts, *, candidates: Sequence[Candidate], pairs: Pa
     """Yield what speaks against making a cluster of *candidates*, none of which is in one: the first would begin it."""
     founder, *joiners = candidates
     if not silent(facts):
-        message = f"there is no cluster called {facts.cluster} yet"
+        message = f"cluster {facts.cluster} does not exist yet"
         yield NO_CLUSTER_YET.finding(founder.name, message, cluster=facts.cluster)
     yield from founding(facts, founder=founder, joiners=joiners)
     first = [node for node in facts.seen if node.name == founder.name]

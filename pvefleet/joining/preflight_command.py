@@ -42,8 +42,8 @@ def require_cluster(fleet: Fleet, to: str) -> None:
         return
     names = ", ".join(entry.name for entry in fleet.targets)
     raise UsageError(
-        f"hosts.toml lists {names} under {fleet.cluster}, not under {to}",
-        hint=f"a node is listed where it is to be: move it to [clusters.{to}.nodes]",
+        f"hosts.toml lists {names} under cluster {fleet.cluster}, not under {to}",
+        hint=f"list the node under the cluster that it should join: move it to [clusters.{to}.nodes]",
     )
 
 

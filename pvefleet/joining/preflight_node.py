@@ -33,6 +33,7 @@ from pvefleet.findings.preflight import (
     STORAGE_MISSING,
     TASKS_RUNNING,
 )
+from pvefleet.views.words import count
 
 Links = Mapping[int, Mapping[str, str]]
 """Link number to node to address."""
@@ -49,28 +50,29 @@ def findings(facts: ClusterFacts, candidate: Candidate, *, may_have_guests: bool
     node = next(one for one in facts.nodes if one.name == candidate.name)
     if node.error is not None or node.preflight is None:
         yield NODE_SAYS_TOO_LITTLE.finding(
-            node.name, f"{node.name} was not read", [node.error.message] if node.error else []
+            node.name, f"{node.name} could not be read", [node.error.message] if node.error else []
         )
         return
     unseen = [f"{seen.source}: {seen.problem.message}" for seen in _needed(node, node.preflight) if seen.problem]
     if unseen:
-        yield NODE_SAYS_TOO_LITTLE.finding(node.name, f"{node.name} does not say all that has to be known", unseen)
+        message = f"some information that the pre-checks need could not be read from {node.name}"
+        yield NODE_SAYS_TOO_LITTLE.finding(node.name, message, unseen)
     yield from _on_its_own(facts, node, node.preflight)
     if not may_have_guests:
         yield from _empty(node)
     yield from _name(node, node.preflight)
     yield from _addresses(candidate, node, node.preflight)
     if node.preflight.synchronised.value is False:
-        yield CLOCK_NOT_KEPT.finding(node.name, f"the clock of {node.name} is not kept by NTP")
+        yield CLOCK_NOT_KEPT.finding(node.name, f"the clock of {node.name} is not synchronized by NTP")
     free = node.preflight.free.value
     if free is not None and free < FREE_BYTES:
-        message = f"{node.name} has {free // 2**20} MiB left for the cluster file system's database"
+        message = f"{node.name} has only {free // 2**20} MiB of free disk space for the pmxcfs database"
         yield LITTLE_ROOM_FOR_PMXCFS.finding(node.name, message)
     # A node that is still at its join is told of as such.
     tasks = [task.upid for task in node.preflight.tasks.value or () if task.upid.type != "clusterjoin"]
     if tasks:
         evidence = [f"{one.type} {one.id}".strip() for one in tasks]
-        yield TASKS_RUNNING.finding(node.name, f"tasks run on {node.name}", evidence)
+        yield TASKS_RUNNING.finding(node.name, f"Proxmox VE tasks are running on {node.name}", evidence)
 
 
 def beside(facts: ClusterFacts, joiner: Candidate, inside: Sequence[NodeFacts], links: Links) -> Iterator[Finding]:
@@ -100,21 +102,20 @@ def _on_its_own(facts: ClusterFacts, node: NodeFacts, brought: PreflightFacts) -
     how = standing(facts, node.name)
     left = []
     if how is Standing.REMOVED:
-        left.append(f"corosync.conf of {facts.cluster}, whose nodelist does not have it")
+        left.append(f"corosync.conf of cluster {facts.cluster}, whose nodelist does not include {node.name}")
     if how in (Standing.ALONE, Standing.HALF_JOINED, Standing.REMOVED):
         left += ["/etc/corosync/authkey"] if brought.authkey.value else []
-        left += ["corosync runs"] if node.quorum.value else []
+        left += ["corosync is running"] if node.quorum.value else []
     if left:
-        yield CLUSTER_LEFTOVERS.finding(node.name, f"{node.name} has leftovers of a cluster", left)
+        yield CLUSTER_LEFTOVERS.finding(node.name, f"{node.name} has leftover cluster configuration", left)
 
 
 def _empty(node: NodeFacts) -> Iterator[Finding]:
     guests = node.guests_owned.value.guests if node.guests_owned.value else ()
     if guests:
         evidence = [f"{guest.vmid} ({guest.type}), /etc/pve/nodes/{guest.node}" for guest in guests]
-        yield JOINING_NODE_HAS_GUESTS.finding(
-            node.name, f"{node.name} has {len(guests)} guests, or configurations of some", evidence
-        )
+        message = f"{node.name} has {count(len(guests), 'guest configuration')}, which a join would delete"
+        yield JOINING_NODE_HAS_GUESTS.finding(node.name, message, evidence)
 
 
 def _name(node: NodeFacts, brought: PreflightFacts) -> Iterator[Finding]:
@@ -123,24 +124,24 @@ def _name(node: NodeFacts, brought: PreflightFacts) -> Iterator[Finding]:
     own = brought.names.value[0]
     loopback = any(address.is_loopback for text in own.addresses if (address := parsed(text)))
     if loopback or own_address(node, own.name) is None:
-        evidence = [f"{own.name} resolves to {', '.join(own.addresses) or 'nothing'}"]
+        evidence = [f"{own.name} resolves to {', '.join(own.addresses) or 'no address'}"]
         yield JOINING_NAME_RESOLVES_WRONG.finding(
-            node.name, f"{own.name} does not resolve to an address of {node.name}", evidence
+            node.name, f"hostname {own.name} does not resolve to a non-loopback address of {node.name}", evidence
         )
 
 
 def _addresses(candidate: Candidate, node: NodeFacts, brought: PreflightFacts) -> Iterator[Finding]:
     if not candidate.links:
-        message = f"no address on any link is known for {candidate.name}"
+        message = f"no corosync link address is known for {candidate.name}"
         yield LINK_ADDRESS_DOES_NOT_FIT.finding(candidate.name, message, node=candidate.name)
     if brought.interfaces.value is None:
         return
     for link, text in candidate.links:
         if own_address(node, text) is None:
             has = ", ".join(str(one) for one in own_addresses(node) if not one.is_link_local)
-            message = f"{candidate.name} has no interface with the address {text} of link {link}"
+            message = f"address {text} for link {link} is not configured on any interface of {candidate.name}"
             yield LINK_ADDRESS_DOES_NOT_FIT.finding(
-                f"{candidate.name}/link{link}", message, [f"it has {has or 'none'}"], node=candidate.name
+                f"{candidate.name}/link{link}", message, [f"configured addresses: {has or 'none'}"], node=candidate.name
             )
 
 
@@ -151,15 +152,15 @@ def _links(node: NodeFacts, joiner: Candidate, links: Links) -> Iterator[Finding
         return LINK_ADDRESS_DOES_NOT_FIT.finding(f"{joiner.name}/link{link}", message, node=joiner.name)
 
     for link in sorted(links.keys() - given.keys()):
-        yield wrong(link, f"the cluster has a link {link}, on which {joiner.name} has no address")
+        yield wrong(link, f"the cluster uses corosync link {link}, but {joiner.name} has no address for that link")
     for link in sorted(given.keys() - links.keys()):
-        yield wrong(link, f"{joiner.name} has an address on link {link}, which the cluster has not")
+        yield wrong(link, f"{joiner.name} has an address for corosync link {link}, which the cluster does not use")
     used = {parsed(address): (name, link) for link, ends in links.items() for name, address in ends.items()}
     for link, text in joiner.links:
         address = parsed(text)
         owner, theirs = used.get(address, ("", 0)) if address else ("", 0)
         if owner not in ("", node.name, node.pve_name):
-            yield wrong(link, f"{text} is the address of {owner} on link {theirs}")
+            yield wrong(link, f"address {text} is already used by {owner} on corosync link {theirs}")
 
 
 def _earlier_guests(node: NodeFacts, inside: Sequence[NodeFacts]) -> Iterator[Finding]:
@@ -168,7 +169,7 @@ def _earlier_guests(node: NodeFacts, inside: Sequence[NodeFacts]) -> Iterator[Fi
         owned = one.guests_owned.value.guests if one.guests_owned.value else ()
         mine = [f"{guest.vmid} ({guest.type})" for guest in owned if guest.node == node.pve_name]
         if mine:
-            message = f"the cluster has guests of an earlier {node.pve_name}"
+            message = f"the cluster still has guest configurations of a former node named {node.pve_name}"
             yield GUESTS_OF_NAMESAKE.finding(node.name, message, [", ".join(mine)], member=one.name, name=node.pve_name)
             return
 
@@ -178,34 +179,36 @@ def _versions(node: NodeFacts, inside: Sequence[NodeFacts]) -> Iterator[Finding]
     own, theirs = node.version.value.version if node.version.value else None, set(by_name.values())
     if own is None or not theirs or theirs == {own}:
         return
-    evidence = [f"the members have {', '.join(sorted(theirs))}"]
+    evidence = [f"the cluster members run {', '.join(sorted(theirs))}"]
     same = own.partition(".")[0] in {version.partition(".")[0] for version in theirs}
     kind = OTHER_PVE_VERSION if same else OTHER_MAJOR_RELEASE
     older = oldest({node.name: own, **by_name})
-    yield kind.finding(node.name, f"{node.name} has Proxmox VE {own}", evidence, node=older)
+    message = f"{node.name} runs Proxmox VE {own}, which differs from the cluster members"
+    yield kind.finding(node.name, message, evidence, node=older)
 
 
 def _corosync(node: NodeFacts, brought: PreflightFacts, inside: Sequence[NodeFacts]) -> Iterator[Finding]:
     versions = {one.name: one.preflight.corosync_version.value for one in inside if one.preflight}
     by_name, own = {name: one for name, one in versions.items() if one}, brought.corosync_version.value
     if own is not None and set(by_name.values()) - {own}:
-        evidence = [f"the members have {', '.join(sorted(set(by_name.values())))}"]
+        evidence = [f"the cluster members run {', '.join(sorted(set(by_name.values())))}"]
         older = oldest({node.name: own, **by_name})
-        yield OTHER_COROSYNC_VERSION.finding(node.name, f"{node.name} has corosync {own}", evidence, node=older)
+        message = f"{node.name} runs corosync {own}, which differs from the cluster members"
+        yield OTHER_COROSYNC_VERSION.finding(node.name, message, evidence, node=older)
 
 
 def _clock(facts: ClusterFacts, node: NodeFacts, inside: Sequence[NodeFacts]) -> Iterator[Finding]:
     """Both clocks were compared with ours, each over a round trip of its own: both doubts count."""
     own = node.machine.value
     far = [
-        f"{one.name}: {own.clock_offset - their.clock_offset:+.1f} s"
+        f"offset from {one.name}: {own.clock_offset - their.clock_offset:+.1f} s"
         for one in inside
         if own
         and (their := one.machine.value)
         and abs(own.clock_offset - their.clock_offset) - own.clock_doubt - their.clock_doubt > facts.clock_limit
     ]
     if far:
-        yield CLOCKS_DIFFER.finding(node.name, f"the clock of {node.name} is not the members'", far)
+        yield CLOCKS_DIFFER.finding(node.name, f"the clock of {node.name} differs from the cluster members", far)
 
 
 def _replaced(node: NodeFacts, brought: PreflightFacts, inside: Sequence[NodeFacts]) -> Iterator[Finding]:
@@ -220,19 +223,19 @@ def _replaced(node: NodeFacts, brought: PreflightFacts, inside: Sequence[NodeFac
             lost.append(f"storage {one.id} ({one.type}): {how}")
     if lost:
         yield OWN_CONFIGURATION_REPLACED.finding(
-            node.name, f"the cluster's configuration replaces what {node.name} has of its own", lost
+            node.name, f"the join replaces the local configuration of {node.name} with the cluster's", lost
         )
 
 
 def _instead(own: Storage, theirs: Storage, node: str) -> str:
     """Say what a node gets instead of a storage of its own where the cluster has one of that name; empty: the same."""
     if own.type != theirs.type:
-        return f"the cluster's is of type {theirs.type}"
+        return f"the cluster defines this storage with type {theirs.type}"
     if theirs.nodes and node not in theirs.nodes:
-        return f"the cluster has it on {', '.join(theirs.nodes)} only"
+        return f"the cluster restricts this storage to {', '.join(theirs.nodes)}"
     mine, other = _defined(own), _defined(theirs)
     differ = sorted(key for key in mine.keys() | other.keys() if mine.get(key) != other.get(key))
-    return f"the cluster's has another {', '.join(differ)}" if differ else ""
+    return f"the cluster's definition differs in {', '.join(differ)}" if differ else ""
 
 
 def _defined(storage: Storage) -> dict[str, object]:
@@ -251,10 +254,11 @@ def _storages(node: NodeFacts, brought: PreflightFacts, inside: Sequence[NodeFac
         place = _place(storage)
         wanted = not storage.disabled and (not storage.nodes or node.pve_name in storage.nodes)
         if place and wanted and place not in places:
-            evidence = [f"the cluster has {' '.join(place)}"]
+            evidence = [f"the cluster defines {' '.join(place)}"]
             if storage.id in own:
-                evidence.append(f"{node.name} has {own[storage.id].type} {_place(own[storage.id])}")
-            message = f"the cluster's storage {storage.id} is not known on {node.name}"
+                defined = " ".join(_place(own[storage.id]) or (own[storage.id].type,))
+                evidence.append(f"{node.name} defines {defined}")
+            message = f"cluster storage {storage.id} is not configured on {node.name}"
             having = ",".join(storage.nodes or [one.pve_name for one in inside])
             yield STORAGE_MISSING.finding(
                 f"{node.name}/{storage.id}", message, evidence, member=inside[0].name, storage=storage.id, nodes=having
@@ -267,7 +271,7 @@ def _bridges(node: NodeFacts, brought: PreflightFacts, inside: Sequence[NodeFact
     seen = [_bridge_names(one.preflight) for one in inside if one.preflight and one.preflight.interfaces.value]
     missing = sorted(set.intersection(*seen) - _bridge_names(brought)) if seen else []
     if missing:
-        message = f"{node.name} has no {', '.join(missing)}, which every member has"
+        message = f"{node.name} is missing a bridge that all cluster members have: {', '.join(missing)}"
         yield BRIDGE_MISSING.finding(node.name, message)
 
 

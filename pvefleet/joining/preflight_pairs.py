@@ -34,7 +34,7 @@ class Spread:
 
     Attributes:
         subject: a node, two with a dash, or ``all``.
-        between: where it is: ``from pve01 to pve04``, ``between pve04 and everybody else``.
+        between: where it is: ``from pve01 to pve04``, ``between pve04 and all other nodes``.
     """
 
     subject: str
@@ -49,12 +49,12 @@ def spread(bad: Collection[Way], seen: Collection[Way], names: Sequence[str]) ->
     """
     left = set(bad)
     if len(names) > 2 and left and left == set(seen):
-        yield Spread("all", "between any two nodes", tuple(sorted(left)))
+        yield Spread("all", "between all nodes", tuple(sorted(left)))
         return
     shapes = (
-        ("between {name} and everybody else", lambda name, way: name in way),
-        ("from everybody else to {name}", lambda name, way: way[1] == name),
-        ("from {name} to everybody else", lambda name, way: way[0] == name),
+        ("between {name} and all other nodes", lambda name, way: name in way),
+        ("from all other nodes to {name}", lambda name, way: way[1] == name),
+        ("from {name} to all other nodes", lambda name, way: way[0] == name),
     )
     for words, concerns in shapes:
         for name in names:
@@ -76,7 +76,7 @@ def findings(facts: ClusterFacts, pairs: Pairs, coming: Sequence[str]) -> Iterat
     """
     nodes = ",".join(coming)
     for name, why in pairs.silent:
-        yield REACH_UNKNOWN.finding(name, f"{name} was not asked whom it reaches", [why], nodes=nodes)
+        yield REACH_UNKNOWN.finding(name, f"the connectivity test could not run on {name}", [why], nodes=nodes)
     names = (*coming, *(node.name for node in facts.nodes if node.name not in coming))
     silent = frozenset(name for name, _ in pairs.silent)
     yield from _port(SSH_PORT_CLOSED, 22, facts, [(pair, pair.ssh) for pair in pairs.all], coming)
@@ -88,7 +88,7 @@ def findings(facts: ClusterFacts, pairs: Pairs, coming: Sequence[str]) -> Iterat
     strangers = {name for pair in pairs.all if pair.trusted is False for name in (pair.source, pair.target)}
     if strangers & set(coming):
         evidence = [", ".join(name for name in coming if name in strangers)]
-        message = "nodes do not know each other's SSH keys yet"
+        message = "the nodes have not exchanged SSH keys yet"
         yield SSH_KEYS_NOT_EXCHANGED.finding(facts.cluster, message, evidence, nodes=nodes)
 
 
@@ -104,13 +104,14 @@ def _port(
         if well is False:
             refused[pair.target].append(pair.source)
     if len(tried) > 1 and refused == tried:
-        yield kind.finding(facts.cluster, f"no node takes connections to TCP port {port}", nodes=",".join(tried))
+        yield kind.finding(facts.cluster, f"no node accepts connections on TCP port {port}", nodes=",".join(tried))
         return
     for name, sources in refused.items():
         if name in coming or set(sources) & set(coming):
             whose = "" if sources == tried[name] else f" from {', '.join(sources)}"
-            evidence = [f"tried from {', '.join(tried[name])}"]
-            yield kind.finding(name, f"{name} takes no connections to TCP port {port}{whose}", evidence, nodes=name)
+            evidence = [f"tested from {', '.join(tried[name])}"]
+            message = f"{name} does not accept connections on TCP port {port}{whose}"
+            yield kind.finding(name, message, evidence, nodes=name)
 
 
 def _link(
@@ -133,45 +134,45 @@ def _link(
     measured = {way: path for way, path in alive.items() if path.latency_ms is not None}
     yield from tell(
         COROSYNC_PACKETS_LOST,
-        f"corosync's packets do not arrive {{}} on link {link}",
+        f"corosync packets are not delivered {{}} on link {link}",
         dead,
         heard,
         lambda path: f"{path.address} {'does not reply' if path.latency_ms is None else 'replies'} to ping",
     )
     yield from tell(
         COROSYNC_PACKETS_UNKNOWN,
-        f"it was not seen whether corosync's packets arrive {{}} on link {link}",
+        f"could not determine whether corosync packets are delivered {{}} on link {link}",
         (way for way, path in ends.items() if path.heard is None and way[1] not in silent),
         ends,
-        lambda path: f"nobody listened on {path.address} while they were sent",
+        lambda path: f"the test was not listening on {path.address} while the packets were sent",
     )
     yield from tell(
         NETWORK_UNMEASURED,
-        f"no reply to ping {{}} on link {link}: latency and packet size are not known",
+        f"no reply to ping {{}} on link {link}: latency and MTU are unknown",
         alive.keys() - measured.keys(),
         alive,
-        lambda path: f"{path.address} is silent",
+        lambda path: f"{path.address} does not reply to ping",
     )
     yield from tell(
         FULL_PACKETS_LOST,
-        f"full packets do not arrive in one piece {{}} on link {link}",
+        f"MTU-sized packets are not delivered unfragmented {{}} on link {link}",
         (way for way, path in measured.items() if not path.whole),
         measured,
-        lambda path: f"{path.mtu} bytes are too many",
+        lambda path: f"the path MTU is below {path.mtu} bytes",
     )
     yield from tell(
         NETWORK_SLOW,
-        f"link {link} is slow {{}}",
+        f"high latency {{}} on link {link}",
         (way for way, path in measured.items() if (path.latency_ms or 0) >= SLOW_MS),
         measured,
         lambda path: f"{path.latency_ms:.1f} ms",
     )
     yield from tell(
         PACKETS_LOST,
-        f"packets are lost {{}} on link {link}",
+        f"packet loss {{}} on link {link}",
         (way for way, path in measured.items() if path.lost),
         measured,
-        lambda path: f"{path.lost} of {path.sent} pings without a reply",
+        lambda path: f"{path.lost} of {path.sent} pings lost",
     )
 
 
@@ -188,7 +189,7 @@ def _names(facts: ClusterFacts, pairs: Pairs, coming: Collection[str]) -> Iterat
         right = own.get(pair.target, set()) - own.get(pair.source, set())
         concerned = pair.source in coming or pair.target in coming
         if concerned and pair.resolves is not None and right and not right & set(pair.resolves):
-            wrong[pair.target].append(f"on {pair.source}: {', '.join(pair.resolves) or 'nothing'}")
+            wrong[pair.target].append(f"on {pair.source}: resolves to {', '.join(pair.resolves) or 'no address'}")
     for name, evidence in wrong.items():
-        message = f"the name {nodes[name].pve_name} does not lead to {name} from every node"
+        message = f"hostname {nodes[name].pve_name} does not resolve to an address of {name} on all nodes"
         yield NAME_MEANS_ANOTHER.finding(name, message, evidence, nodes=",".join(nodes), name=nodes[name].pve_name)

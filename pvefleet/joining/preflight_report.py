@@ -58,7 +58,8 @@ def preflight_report(
 def _failures(facts: ClusterFacts, suite: Sequence[SuiteTest]) -> Iterator[Finding]:
     for test in suite:
         if test.outcome is SuiteOutcome.FAILED:
-            yield ACCEPTANCE_TEST_FAILS.finding(test.node or f"@{facts.cluster}", f"not so: {test.name}", [test.why])
+            message = f"acceptance test failed: {test.name}"
+            yield ACCEPTANCE_TEST_FAILS.finding(test.node or f"@{facts.cluster}", message, [test.why])
 
 
 def _row(

@@ -18,12 +18,12 @@ from pvefleet.views.words import count
 
 _STANDING = {
     Standing.MEMBER: ("member", "good"),
-    Standing.AWAY: ("away", "bad"),
-    Standing.HALF_JOINED: ("half joined", "bad"),
-    Standing.ALONE: ("in no cluster", ""),
+    Standing.AWAY: ("offline", "bad"),
+    Standing.HALF_JOINED: ("join incomplete", "bad"),
+    Standing.ALONE: ("standalone", ""),
     Standing.REMOVED: ("removed", "bad"),
-    Standing.FOREIGN: ("in another one", "bad"),
-    Standing.UNREAD: ("not seen", "unseen"),
+    Standing.FOREIGN: ("other cluster", "bad"),
+    Standing.UNREAD: ("unknown", "unseen"),
 }
 _UNSEEN = ("?", "unseen")
 _UNKNOWN = Text(*_UNSEEN)
@@ -34,9 +34,9 @@ _GAP = 2
 def print_preflight(report: PreflightReport, console: Console) -> None:
     """Print who is to join what, a line per node, a table of all pairs, and the findings."""
     coming = [row.name for row in report.nodes if row.comes]
-    joining = ", ".join(name for name in coming if name != report.founder) or "nobody"
-    lines = [("Begins", Text(report.founder))] if report.founder else []
-    print_heading(report, [*lines, ("To join", Text(joining))], console)
+    joining = ", ".join(name for name in coming if name != report.founder) or "none"
+    lines = [("Create on", Text(report.founder))] if report.founder else []
+    print_heading(report, [*lines, ("Joining", Text(joining))], console)
     console.print()
     _print_nodes(report.nodes, console)
     if report.pairs:
@@ -48,13 +48,13 @@ def print_preflight(report: PreflightReport, console: Console) -> None:
         told = ", ".join(f"{number} {outcome}" for outcome, number in outcomes.items())
         console.print(Text.assemble(("TESTINFRA  ", "title"), told))
     console.print()
-    print_findings(report.findings, console, well="Nothing speaks against it.")
+    print_findings(report.findings, console, well="All pre-checks passed.")
 
 
 def _print_nodes(rows: Sequence[PreflightRow], console: Console) -> None:
     columns = (
         Column("NODE"),
-        Column("STANDING"),
+        Column("STATUS"),
         Column("VERSION"),
         Column("CLOCK", right=True, gives=1, drops=True),
         Column("GUESTS", right=True),
@@ -86,16 +86,16 @@ def _print_pairs(report: PreflightReport, console: Console) -> None:
     width = max(*(cell.cell_len for cell in cells.values()), *map(len, names)) + _GAP
     if first + len(names) * width <= room(console) + _GAP:
         _print_table(names, {name: name for name in names}, cells, console)
-        console.print(Text("row reaches column: round trip in ms, link by link; x no packets, * a finding", "unseen"))
+        console.print(Text("round-trip time per link in ms; x: corosync traffic blocked; *: see findings", "unseen"))
         return
     narrow = len(numbers[names[-1]]) + 1
     if first + len(numbers[names[-1]]) + 1 + len(names) * narrow <= room(console) + 1:
         signs = {ends: _sign(pair) for ends, pair in pairs.items()}
         _print_table(names, numbers, signs, console, gap=1)
-        console.print(Text("row reaches column: + all well, x no packets, * a finding, ? not seen", "unseen"))
+        console.print(Text("+: OK; x: corosync traffic blocked; *: see findings; ?: unknown", "unseen"))
         return
     well = sum(_sign(pair).plain == "+" for pair in report.pairs)
-    console.print(Text.assemble(("PAIRS  ", "title"), f"{well} of {count(len(pairs), 'direction')} all well"))
+    console.print(Text.assemble(("CONNECTIVITY  ", "title"), f"{well} of {count(len(pairs), 'node-to-node path')} OK"))
 
 
 def _print_table(
@@ -106,7 +106,7 @@ def _print_table(
     gap: int = _GAP,
 ) -> None:
     table = Table(box=None, pad_edge=False, header_style="title", padding=(0, gap, 0, 0))
-    table.add_column("REACHES", no_wrap=True)
+    table.add_column("FROM/TO", no_wrap=True)
     for name in names:
         table.add_column(heads[name], no_wrap=True)
     for source in names:
