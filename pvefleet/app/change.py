@@ -28,10 +28,12 @@ from pvefleet.engine.site import Site
 from pvefleet.evidence.liveness_monitor import LivenessMonitor, Monitored
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads, Section
+from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.skipped_node import among, without_gone, without_login, without_silent, without_unfit
 from pvefleet.views.present import present_aside, present_plan
 from pvefleet.views.progress import progress
+from pvefleet.views.run import print_impact
 
 _PATIENCE, _PAUSE = 600.0, 10.0
 """Seconds for which a change that nobody attends waits for others, and between two tries."""
@@ -213,10 +215,7 @@ def _change_now(
             return planned.report
         confirmed = ""
         if not options.unattended or planned.report.confirmation:
-            _show(planned.report, options)
-            confirmed = agree_to(
-                planned.report, yes=options.yes, confirm=options.confirm, environment=fleet.environment
-            )
+            confirmed = _ask(planned, options, fleet.environment)
             ask_now(site, planned.lanes)
         ended = runs.start(planned, site, new_run(fleet), confirmed=confirmed, looks=looks)
         return replace(ended, findings=planned.report.findings)
@@ -239,3 +238,16 @@ def new_run(fleet: Fleet) -> str:
 def _show(report: PlanReport, options: ChangeOptions) -> None:
     if not options.as_json:
         present_plan(report, view_of)
+
+
+def _ask(planned: planning.Planned, options: ChangeOptions, environment: Environment) -> str:
+    """Show the plan and obtain the operator's consent. Return the confirmation text, if the plan has one."""
+    report = planned.report
+    _show(report, options)
+    prompts = environment.interactive and not (options.confirm if report.confirmation else options.yes)
+    if options.as_json and prompts:
+        present_plan(report.impact, lambda _lines: print_impact)
+    alternatives = planned.procedure.alternative_confirmations(planned.premise)
+    return agree_to(
+        report, yes=options.yes, confirm=options.confirm, environment=environment, alternatives=alternatives
+    )

@@ -19,6 +19,8 @@ from pvefleet.engine.site import Site
 from pvefleet.findings.catalogue import CATALOGUE, kind_of
 from pvefleet.fleet.environment import Environment
 
+_ATTEMPTS = 3
+
 
 @dataclass(frozen=True, slots=True)
 class Typed:
@@ -34,14 +36,17 @@ class Typed:
             try:
                 self._known[name] = Path(self.files[name]).read_bytes()
             except OSError as error:
-                hint = "go on where that file is" if error.filename else ""
-                raise Refused(f"cannot read {name}: {self.files[name]}: {error.strerror}", hint=hint) from error
+                hint = "run the command on the workstation that has this file" if error.filename else ""
+                raise Refused(f"cannot read {name} from {self.files[name]}: {error.strerror}", hint=hint) from error
         if name not in self._known:
             from pvefleet.views.prompt import ask_secret, read_secret
 
             text = ask_secret(f"{name}: ") if self.environment.interactive else read_secret()
             if not text:
-                raise Refused(f"there is no {name}", hint="type it, or give it as a line on standard input")
+                raise Refused(
+                    f"required input is missing: {name}",
+                    hint="type it at the prompt, or pass it as one line on standard input",
+                )
             self._known[name] = f"{text}\n".encode(errors="surrogateescape")
         return self._known[name]
 
@@ -62,16 +67,15 @@ def _read(value: str) -> Accept:
     code, _, subject = key.strip().partition(":")
     if not reason.strip():
         raise UsageError(
-            f"--accept {value} gives no reason", hint="write --accept CODE:SUBJECT='why'; the reason is journalled"
+            f"--accept {value} lacks a reason",
+            hint="use --accept CODE:SUBJECT='REASON'; the reason is recorded in the run journal",
         )
     if code not in CATALOGUE:
-        raise UsageError(
-            f"there is no finding {code}", hint="docs/findings.md lists the codes; --plan shows which apply"
-        )
+        raise UsageError(f"unknown finding code {code} in --accept", hint="--plan shows the codes that apply")
     if kind_of(code).singly and not subject.strip():
         raise UsageError(
-            f"--accept {code} does not say for what: {kind_of(code).name}",
-            hint=f"write --accept {code}:SUBJECT='why' for each one that --plan names",
+            f"--accept {code} requires a subject, because each case must be accepted separately: {kind_of(code).name}",
+            hint=f"use --accept {code}:SUBJECT='REASON' for each subject that --plan lists",
         )
     return Accept(code, subject.strip(), reason.strip())
 
@@ -81,35 +85,55 @@ def consent(question: str, *, yes: bool, environment: Environment) -> None:
     if yes:
         return
     if not environment.interactive:
-        raise Refused("nothing was changed: there is no terminal to ask on", hint="add --yes, or --plan to only look")
+        raise Refused(
+            "cannot ask for confirmation without a terminal; no changes were made",
+            hint="add --yes to proceed, or --plan to only show the plan",
+        )
     from pvefleet.views.prompt import ask_yes
 
     if not ask_yes(question):
-        raise Refused("nothing was changed: the answer was no")
+        raise Refused("canceled at the prompt; no changes were made")
 
 
-def agree_to(report: PlanReport, *, yes: bool, confirm: str, environment: Environment) -> str:
-    """Return what was typed where the plan asks for text, once the operator agrees. ``--yes`` never stands for text."""
+def agree_to(
+    report: PlanReport, *, yes: bool, confirm: str, environment: Environment, alternatives: Sequence[str] = ()
+) -> str:
+    """Return the plan's confirmation text, if it has one, once the operator agrees. ``--yes`` never replaces it."""
     wanted = report.confirmation
     what = f"{report.summary} ({report.cluster})"
     if not wanted:
         consent(f"{what[:1].upper()}{what[1:]}?", yes=yes, environment=environment)
         return ""
-    return typed_text(wanted, what, confirm=confirm, environment=environment)
+    return typed_text(wanted, what, confirm=confirm, environment=environment, alternatives=alternatives)
 
 
-def typed_text(wanted: str, purpose: str, *, confirm: str, environment: Environment) -> str:
-    """Return *wanted* once it was typed, on the terminal or as ``--confirm``; *purpose* ends the question."""
-    typed = confirm
-    if not typed:
-        if not environment.interactive:
-            raise Refused(
-                "nothing was changed: the plan asks for a text, and there is no terminal to ask on",
-                hint=f"add --confirm {shlex.quote(wanted)}, which --plan shows too",
-            )
-        from pvefleet.views.prompt import ask_text
+def typed_text(
+    wanted: str, purpose: str, *, confirm: str, environment: Environment, alternatives: Sequence[str] = ()
+) -> str:
+    """Return *wanted* once the operator has typed it or one of *alternatives*, on the terminal or as ``--confirm``.
 
-        typed = ask_text(f"Type {wanted!r} to {purpose}: ")
-    if typed != wanted:
-        raise Refused(f"nothing was changed: {typed!r} is not {wanted!r}")
-    return typed
+    Spacing and letter case are ignored. *purpose* completes "Confirmation is required to ...".
+    """
+    accepted = {_normalized(text) for text in (wanted, *alternatives)}
+    if confirm:
+        if _normalized(confirm) in accepted:
+            return wanted
+        raise Refused(f"--confirm {confirm!r} does not match the confirmation text {wanted!r}; no changes were made")
+    if not environment.interactive:
+        raise Refused(
+            "cannot ask for the confirmation text without a terminal; no changes were made",
+            hint=f"review the plan, then add --confirm {shlex.quote(wanted)}",
+        )
+    from pvefleet.views.prompt import ask_confirmation
+
+    for attempt in range(_ATTEMPTS):
+        typed = ask_confirmation(wanted, purpose, attempts_left=_ATTEMPTS - attempt if attempt else None)
+        if not typed:
+            raise Refused("canceled at the prompt; no changes were made")
+        if _normalized(typed) in accepted:
+            return wanted
+    raise Refused(f"{typed!r} does not match the confirmation text {wanted!r}; no changes were made")
+
+
+def _normalized(text: str) -> str:
+    return "".join(text.split()).casefold()

@@ -98,6 +98,7 @@ class PlanReport:
         summary: what it does, a clause that begins with a verb.
         idle: why nothing has to be done, a clause; empty where there is something, or nobody can say more.
         next_command: what comes next, as it is typed; empty where there is nothing, or the plan is asked about.
+        impact: the affected guests and their downtime or worst-case data loss, in a few lines.
     """
 
     cluster: str
@@ -112,6 +113,7 @@ class PlanReport:
     summary: str = ""
     idle: str = ""
     next_command: str = ""
+    impact: tuple[str, ...] = ()
 
     @property
     def refusing(self) -> tuple[Finding, ...]:

@@ -120,6 +120,7 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         summary=procedure.summary if premise is None else procedure.summary_of(premise),
         idle="" if steps or refusals else idle,
         next_command=(way_out or procedure.status_command) if refusals else "" if steps else procedure.next_command,
+        impact=procedure.impact(premise, facts) if steps and not refusals else (),
     )
     return Planned(procedure, facts, premise, lanes, report, passing)
 

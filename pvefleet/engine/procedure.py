@@ -265,6 +265,17 @@ class Procedure(ABC, Generic[P]):
         """Return the text that has to be typed where it is one of the plan's numbers."""
         return self.confirmation
 
+    def alternative_confirmations(self, premise: P) -> tuple[str, ...]:  # noqa: ARG002
+        """Return texts that are accepted besides the one that is shown: scripts still pass those of older releases."""
+        return ()
+
+    def impact(self, premise: P, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Return up to four short lines on the affected guests and their downtime or worst-case data loss.
+
+        They are printed directly above the prompt. Name guests with ``core.words.listed``, which shortens long lists.
+        """
+        return ()
+
     def diff(self, premise: P) -> tuple[str, ...]:  # noqa: ARG002
         """Return what would change in a file, line by line as ``diff -u`` has it."""
         return ()

@@ -13,6 +13,7 @@ from rich.table import Table
 from rich.text import Text
 from rich.theme import Theme
 
+from pvefleet.views.local_time import with_local_times
 from pvefleet.views.untrusted_text import one_line
 
 _THEME = Theme(
@@ -126,6 +127,6 @@ def table(*headings: str) -> Table:
 def print_error(message: str, hint: str = "") -> None:
     """Print what is wrong and what to do next, in red on a terminal."""
     target = console(sys.stderr)
-    target.print(Text.assemble(("error: ", "bad"), one_line(message)), soft_wrap=True)
+    target.print(Text.assemble(("error: ", "bad"), one_line(with_local_times(message))), soft_wrap=True)
     if hint:
         target.print(Text.assemble(("  hint: ", "hint"), one_line(hint)), soft_wrap=True)

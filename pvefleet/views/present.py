@@ -11,6 +11,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any, TextIO
 
 from pvefleet.core.errors import Undelivered
+from pvefleet.views.local_time import with_local_times
 from pvefleet.views.output import Output
 from pvefleet.views.plain import document, event_line
 from pvefleet.views.untrusted_text import cleaned, one_line
@@ -63,7 +64,7 @@ def present_page(report: Any, page: Callable[[Any], str]) -> None:
 
 def present_aside(text: str) -> None:
     """Print what has to be known beside the result."""
-    sys.stderr.write(f"note  {one_line(text)}\n")
+    sys.stderr.write(f"note  {one_line(with_local_times(text))}\n")
 
 
 def present_next(report: Any, views: Views, *, output: Output, cluster: str = "", taken_at: str = "") -> bool:

@@ -3,23 +3,50 @@
 from __future__ import annotations
 
 import getpass
+import os
 import sys
+import textwrap
 
 from pvefleet.core.errors import UsageError
 from pvefleet.views.live_line import answered
+from pvefleet.views.local_time import with_local_times
 from pvefleet.views.untrusted_text import one_line
+
+_DEFAULT_WIDTH = 80
 
 
 def ask_yes(question: str) -> bool:
     """Ask a plain question; anything but y or yes (o or oui) is no."""
-    print(f"{one_line(question)} [y/N] ", end="", file=sys.stderr, flush=True)
-    return _answer().lower() in ("y", "yes", "o", "oui")
+    return ask_text(f"{question} [y/N] ").lower() in ("y", "yes", "o", "oui")
 
 
 def ask_text(question: str) -> str:
     """Ask for a line of text."""
-    print(one_line(question), end="", file=sys.stderr, flush=True)
+    print(_wrapped(question), end="", file=sys.stderr, flush=True)
     return _answer()
+
+
+def ask_confirmation(text: str, purpose: str, *, attempts_left: int | None = None) -> str:
+    """Ask the operator to type *text*, which is shown on the line of the answer. *attempts_left* marks a retry."""
+    if attempts_left is None:
+        introduction = f"Confirmation is required to {purpose}."
+    else:
+        attempts = "1 attempt" if attempts_left == 1 else f"{attempts_left} attempts"
+        introduction = f"The text does not match ({attempts} left). Press Enter to cancel."
+    print(_wrapped(introduction), file=sys.stderr)
+    return ask_text(f"Type {text!r} to continue: ")
+
+
+def _wrapped(question: str) -> str:
+    """Break *question* between words, so that the terminal does not break it inside a word."""
+    text = one_line(with_local_times(question))
+    try:
+        width = os.get_terminal_size(sys.stderr.fileno()).columns or _DEFAULT_WIDTH
+    except (OSError, ValueError):
+        return text
+    # Two columns stay free for the blank after the question and for the cursor.
+    lines = textwrap.wrap(text, max(1, width - 2), break_long_words=False, break_on_hyphens=False)
+    return "\n".join(lines) + text[len(text.rstrip()) :]
 
 
 def _answer() -> str:

@@ -85,9 +85,17 @@ def print_plan(report: PlanReport, console: Console) -> None:
     elif not report.steps:
         why = report.idle or "it is so already"
         console.print(Text.assemble(("Nothing has to be done", "good"), f" on {report.cluster}: {why}."))
-    elif report.confirmation:
-        print_led("it asks for the text: ", "hint", Text(report.confirmation), console)
+    print_impact(report.impact, console)
+    if report.confirmation and report.steps and not report.refusals and report.next_command:
+        # Without a next command the prompt follows, and shows the text itself.
+        print_led("confirmation text: ", "hint", Text(report.confirmation), console)
     _print_next(report.next_command, console)
+
+
+def print_impact(lines: Sequence[str], console: Console) -> None:
+    """Print what a change means for the guests. This comes last in a plan, so that it is visible at the prompt."""
+    for number, line in enumerate(lines):
+        print_led("Impact: " if number == 0 else "        ", "warn", Text(line), console)
 
 
 def _whose(report: PlanReport | RunReport) -> Text:
