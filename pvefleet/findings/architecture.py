@@ -6,62 +6,68 @@ from pvefleet.findings.kind import Kind
 
 TWO_NODES_WITHOUT_QDEVICE = Kind(
     "ARC-W-0001",
-    "two nodes and no QDevice",
-    "Quorum needs both nodes: when one is off, the other is read-only and starts no guest.",
-    "A machine outside the cluster can have the third vote; IP is its address: fab cluster.qdevice-setup IP --install",
+    "two-node cluster without a QDevice",
+    "Quorum requires both nodes. If one node is offline, /etc/pve on the other becomes read-only and no guest can be "
+    "started.",
+    "Add a third vote with a QDevice on a host outside the cluster (replace IP with its address): `pvefleet "
+    "cluster.qdevice-setup IP --install`",
     acceptable=True,
 )
 
 EVEN_VOTES = Kind(
     "ARC-W-0002",
-    "an even number of votes",
-    "A split into two halves leaves neither with quorum, and the extra node does not survive one more failure.",
-    "Add a node, or a QDevice on a machine outside the cluster; IP is its address: fab cluster.qdevice-setup IP "
-    "--install",
+    "even number of votes",
+    "If the cluster splits into two equal halves, neither half is quorate. The cluster tolerates no more node "
+    "failures than it would with one node fewer.",
+    "Add a node, or add a QDevice on a host outside the cluster (replace IP with its address): `pvefleet "
+    "cluster.qdevice-setup IP --install`",
     acceptable=True,
 )
 
 SINGLE_LINK = Kind(
     "ARC-W-0003",
-    "a single corosync link",
-    "One switch, cable or address between the nodes is all there is: losing it costs quorum.",
-    "Give each node an address on another network, in links of hosts.toml. A cluster that runs then takes it: fab "
-    "cluster.add-link --link {link}",
+    "only one corosync link",
+    "Corosync has no redundant link, so the failure of a single switch, cable or address can cause a loss of quorum.",
+    'Add an address on a second network to each node\'s "links" in hosts.toml. Then add the link to the running '
+    "cluster: `pvefleet cluster.add-link --link {link}`",
     acceptable=True,
 )
 
 QDEVICE_VOTES_DO_NOT_FIT = Kind(
     "ARC-W-0004",
-    "the QDevice's votes do not fit the number of nodes",
-    "With ffsplit the device has one vote and the number of nodes is even; with lms it has one vote less "
-    "than there are nodes. Anything else makes the device decide too much, or nothing.",
-    "Take it out, and set it up again once the number of nodes is even: fab cluster.qdevice-remove",
+    "QDevice votes do not match the number of nodes",
+    "The ffsplit algorithm needs one QDevice vote and an even number of nodes; lms needs one vote fewer than there "
+    "are nodes. With any other setting, the QDevice has either too much influence on quorum or none.",
+    "Remove the QDevice, and set it up again when the cluster has an even number of nodes: `pvefleet "
+    "cluster.qdevice-remove`",
     acceptable=True,
 )
 
 UNUSUALLY_MANY_NODES = Kind(
     "ARC-I-0005",
-    "more nodes than are usual",
-    "There is no fixed limit, but beyond some thirty nodes the network has to be very good.",
-    "Watch latency and retransmits, and split the cluster rather than grow it: fab cluster.check --only LNK-W-0005",
+    "unusually large cluster",
+    "There is no fixed limit, but a cluster of more than about 30 nodes needs a very reliable, low-latency network.",
+    "Consider splitting the cluster instead of adding nodes. Monitor link latency and corosync retransmits: `pvefleet "
+    "cluster.check --only LNK-W-0005`",
     acceptable=True,
 )
 
 RECOVERY_TOO_SLOW_FOR_HA = Kind(
     "ARC-W-0006",
-    "recovering from the loss of a node may take too long for HA",
-    "Token and consensus timeouts together come close to the 60 s after which an armed node resets itself.",
-    "Let the token grow less with each node: fab cluster.set-totem --set token= --set token_coefficient=125 --set "
-    "consensus= --plan",
+    "corosync timeouts may be too long for HA",
+    "After a node failure, corosync needs the token timeout plus the consensus timeout to form a new membership. That "
+    "sum is close to the 60 s after which the HA watchdog resets a node.",
+    "Reduce the time that each node adds to the token timeout: `pvefleet cluster.set-totem --set token= --set "
+    "token_coefficient=125 --set consensus= --plan`",
     acceptable=True,
 )
 
 COROSYNC_AMONG_GUESTS = Kind(
     "ARC-I-0007",
-    "corosync has no network of its own",
-    "All of its links go over bridges that guests use. When these fill them, corosync loses packets, and a node under "
-    "HA that loses quorum by it resets itself.",
-    "Give each node an address on a network without guests, in links of hosts.toml. Then: fab cluster.add-link --link "
-    "{link}",
+    "corosync has no dedicated network",
+    "All corosync links use bridges that also carry guest traffic. If guests saturate them, corosync loses packets, "
+    "and a node with active HA resources that loses quorum fences itself.",
+    'Add an address on a network without guest traffic to each node\'s "links" in hosts.toml. Then add the link: '
+    "`pvefleet cluster.add-link --link {link}`",
     acceptable=True,
 )

@@ -4,37 +4,41 @@ from pvefleet.findings.kind import Kind
 
 CEPH_NEEDS_NODE = Kind(
     "CEP-E-0001",
-    "Ceph cannot do without the node now",
-    "Data would be out of reach, or monitors without quorum, while the node is away. Guests with disks there would "
-    "hang.",
-    "It mostly waits for data to be copied again, or for an OSD that is down. What it lacks, on {subject}: "
-    "ceph health detail",
+    "Ceph cannot tolerate stopping the node now",
+    "While the node is down, Ceph data would be unavailable or the monitors would lose quorum. Guests with disks on "
+    "Ceph would hang.",
+    "Usually Ceph is still recovering data, or an OSD is down. Check the Ceph health on {subject}: `ceph health "
+    "detail`",
 )
 
 NOOUT_STANDS = Kind(
     "CEP-W-0002",
-    "noout is still set in Ceph",
-    "A change of this tool has set it, and is over. An OSD that fails now stays in: its data is not copied anew.",
-    "If no node is away on purpose any more, on {subject}: ceph osd unset noout && ceph config-key rm pvefleet/noout",
+    "Ceph noout flag is still set",
+    "A pvefleet run set the noout flag and ended without clearing it. If an OSD fails now, Ceph does not mark it out "
+    "and does not rebuild its data on other OSDs.",
+    "If no node is still down for maintenance, clear the flag on {subject}: `ceph osd unset noout && ceph config-key "
+    "rm pvefleet/noout`",
 )
 
 OSD_DOWN = Kind(
     "CEP-W-0003",
-    "an OSD is down",
-    "Its node runs, so its disk or its daemon has failed. Its data has one copy less until Ceph has made another.",
-    "fab runbook.show ceph-dead-disk --set osd={subject}",
+    "Ceph OSD is down",
+    "The OSD's node is running, so the disk or the OSD daemon has failed. The data on the OSD has one replica fewer "
+    "until Ceph has recovered.",
+    "Follow the runbook for a failed Ceph disk: `pvefleet runbook.show ceph-dead-disk --set osd={subject}`",
 )
 
 OSDS_AWAY = Kind(
     "CEP-W-0004",
-    "OSDs are down with their node",
-    "Their data has one copy less. After ten minutes Ceph makes new ones, if it has other nodes for them.",
-    "fab runbook.show ceph-dead-host",
+    "Ceph OSDs are down together with their node",
+    "The data on these OSDs has one replica fewer. After ten minutes Ceph rebuilds the missing replicas, provided "
+    "that enough other nodes are available.",
+    "Follow the runbook for a failed Ceph node: `pvefleet runbook.show ceph-dead-host`",
 )
 
 CEPH_FULL = Kind(
     "CEP-W-0005",
-    "Ceph is full, or nearly",
-    "One full OSD stops every write to its pools: guests with disks there hang.",
-    "fab runbook.show ceph-full",
+    "Ceph is full or nearly full",
+    "A single full OSD blocks all writes to its pools, and guests with disks in those pools hang.",
+    "Follow the runbook for a full Ceph cluster: `pvefleet runbook.show ceph-full`",
 )

@@ -7,87 +7,91 @@ from pvefleet.findings.kind import Kind
 CONF_VERSIONS_DIFFER = Kind(
     "CFG-E-0001",
     "nodes run different versions of corosync.conf",
-    "A node with an older version leaves the cluster at its next restart of corosync.",
-    "Give {node}, which is behind, the cluster's: fab cluster.refresh-node {node}",
+    "A node with an older config_version drops out of the cluster the next time its corosync restarts.",
+    "Copy the cluster's current corosync.conf to {node}, which has an older version: `pvefleet cluster.refresh-node "
+    "{node}`",
 )
 
 CONF_NOT_LOADED = Kind(
     "CFG-W-0002",
-    "corosync runs another version than its file holds",
-    "The file was changed, but not loaded, or loading it was refused.",
-    "On {subject}: corosync -t && corosync-cfgtool -R",
+    "corosync has not loaded the current corosync.conf",
+    "The running config_version differs from the one in the file. The file was changed without a reload, or corosync "
+    "rejected the reload.",
+    "Validate and reload the configuration on {subject}: `corosync -t && corosync-cfgtool -R`",
     acceptable=True,
 )
 
 CONF_COPIES_DIFFER = Kind(
     "CFG-W-0003",
-    "the two copies of corosync.conf differ",
-    "/etc/corosync/corosync.conf is not what /etc/pve/corosync.conf says.",
-    "An invalid or older /etc/pve/corosync.conf is not copied, and only the journal says so. What differs: fab "
-    "cluster.corosync",
+    "local and cluster-wide corosync.conf differ",
+    "/etc/corosync/corosync.conf on the node differs from /etc/pve/corosync.conf.",
+    "pmxcfs does not copy an invalid or older /etc/pve/corosync.conf to the node, and reports this only in the system "
+    "journal. Show the differences: `pvefleet cluster.corosync`",
     acceptable=True,
 )
 
 NODE_OF_ANOTHER_CLUSTER = Kind(
     "CFG-E-0004",
-    "another cluster's node",
-    "The node is in another cluster than the one hosts.toml lists it under. Two may have one name: their "
-    "authkeys and certificate authorities differ.",
-    "Correct hosts.toml: [clusters.NAME] has the name and the nodes of one cluster; another one of that name has a "
-    "hosts.toml of its own. Then: fab cluster.nodes",
+    "node belongs to another cluster",
+    "The node is not in the cluster under which hosts.toml lists it. Two clusters can have the same name; they are "
+    "told apart by their corosync authkey and CA.",
+    "Correct hosts.toml so that each [clusters.NAME] table lists the nodes of only one cluster. A second cluster with "
+    "the same name needs its own hosts.toml. Then check again: `pvefleet cluster.nodes`",
 )
 
 MEMBER_NOT_IN_INVENTORY = Kind(
     "CFG-W-0005",
-    "member is missing from hosts.toml",
-    "A node of corosync's nodelist is not listed: it is not looked at, and changes are refused.",
-    "Add {subject} to hosts.toml, then: fab -H {subject} cluster.trust",
+    "cluster member is missing from hosts.toml",
+    "A node in the corosync nodelist is not listed in hosts.toml. The node is not checked, and changes to the cluster "
+    "are refused.",
+    "Add {subject} to hosts.toml. Then trust its SSH host key: `pvefleet -H {subject} cluster.trust`",
 )
 
 NOT_IN_NODELIST = Kind(
     "CFG-W-0006",
-    "node is not in the cluster's nodelist",
-    "hosts.toml lists a node that corosync.conf does not know.",
-    "Take {subject} out of hosts.toml, or let it join: fab -H {subject} cluster.join --plan",
+    "node is not in the corosync nodelist",
+    "hosts.toml lists a node that is not in the cluster's corosync.conf.",
+    "Remove {subject} from hosts.toml, or join it to the cluster: `pvefleet -H {subject} cluster.join --plan`",
     acceptable=True,
 )
 
 NODE_WITHOUT_CLUSTER = Kind(
     "CLU-W-0001",
-    "node is in no cluster",
-    "Neither /etc/pve/corosync.conf nor /etc/corosync/corosync.conf exists there.",
-    "Can it be in one? fab -H {subject} cluster.preflight",
+    "node is not in a cluster",
+    "The node has neither /etc/pve/corosync.conf nor /etc/corosync/corosync.conf.",
+    "Check whether {subject} is ready to join a cluster: `pvefleet -H {subject} cluster.preflight`",
     acceptable=True,
 )
 
 CONF_FAILS_RESTART = Kind(
     "CFG-E-0007",
-    "corosync.conf would not survive a restart",
-    "corosync still runs with what it loaded earlier; its file is not accepted by corosync -t.",
-    "Correct /etc/pve/corosync.conf, with a higher config_version. The line that is wrong, on {subject}: corosync -t",
+    "corosync would not restart with its corosync.conf",
+    "Corosync is still running with the configuration that it loaded earlier, but the current file fails validation "
+    "(corosync -t).",
+    "Correct /etc/pve/corosync.conf and increase its config_version. Find the invalid line on {subject}: `corosync -t`",
 )
 
 AUTHKEYS_DIFFER = Kind(
     "CFG-E-0008",
-    "authkeys differ",
-    "Nodes with different /etc/corosync/authkey cannot hear each other after their next restart of corosync.",
-    "On {node}: scp root@{member}:/etc/corosync/authkey /etc/corosync/ && chmod 0400 /etc/corosync/authkey. Then: "
-    "fab -H {node} cluster.restart-corosync",
+    "corosync authkeys differ",
+    "Nodes with different /etc/corosync/authkey files cannot communicate after corosync is next restarted.",
+    "Copy the authkey from {member}, on {node}: `scp root@{member}:/etc/corosync/authkey /etc/corosync/ && chmod 0400 "
+    "/etc/corosync/authkey`. Then restart corosync: `pvefleet -H {node} cluster.restart-corosync`",
 )
 
 REMOVED_NODE_UP = Kind(
     "CFG-E-0009",
-    "a removed node is up",
-    "It has the cluster's key, its configuration and a copy of /etc/pve. The others do not listen to it, but its "
-    "HA, replication and shared storages are set up as before.",
-    "Shut {subject} down, or separate it: fab -H {subject} cluster.reset",
+    "removed node is still running",
+    "The node still has the cluster's authkey, corosync.conf and a copy of /etc/pve. The cluster ignores the node, "
+    "but HA, replication and shared storage are still configured on it.",
+    "Shut down {subject}, or reset it to a standalone node: `pvefleet -H {subject} cluster.reset`",
 )
 
 LEFT_NODE_IN_ETC_PVE = Kind(
     "CFG-W-0010",
-    "a node that has left is still in /etc/pve",
-    "corosync's nodelist does not have it: pvecm delnode leaves its directory, and the web interface goes on to "
-    "show it.",
-    "fab cluster.remove {subject}",
+    "removed node still has a directory in /etc/pve",
+    "The node is no longer in the corosync nodelist. pvecm delnode leaves its directory in /etc/pve/nodes, so the web "
+    "interface still shows the node.",
+    "Clean up the leftovers of {subject}: `pvefleet cluster.remove {subject}`",
     acceptable=True,
 )

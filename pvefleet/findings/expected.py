@@ -4,37 +4,43 @@ from pvefleet.findings.kind import Kind
 
 MEMBERS_UNKNOWN = Kind(
     "EXP-E-0001",
-    "nobody says who is a member",
-    "Without one node's view of the membership it cannot be said who is away, nor how many votes are present.",
-    "Make a node reachable whose corosync runs: fab cluster.nodes",
+    "cluster membership is unknown",
+    "No node reported the corosync membership, so it is unknown which nodes are offline and how many votes are "
+    "present.",
+    "Restore SSH access to at least one node on which corosync is running. Then check the nodes: `pvefleet "
+    "cluster.nodes`",
 )
 
 MEMBERS_SEEN_DIFFERENTLY = Kind(
     "EXP-E-0002",
-    "the nodes see different members",
-    "The cluster is split, and both sides live. Votes given to one of them by hand make two clusters of one.",
-    "Mend the network. Whoever is to be given up has to be off, and proven off: fab cluster.links",
+    "nodes report different memberships",
+    "The cluster is partitioned and nodes are running on both sides. Lowering expected votes on one side would cause "
+    "a split brain.",
+    "Repair the network. Any node that you exclude instead must be powered off and confirmed down. Check the corosync "
+    "links: `pvefleet cluster.links`",
 )
 
 AWAY_NODE_NOT_LOOKED_FOR = Kind(
     "EXP-E-0003",
-    "a node is away and was not looked for",
-    "hosts.toml does not list it, so it cannot be proven down.",
-    "Add {subject} to hosts.toml, then: fab node.evidence {subject}",
+    "offline node was not checked",
+    "The node is not listed in hosts.toml, so it cannot be confirmed down.",
+    "Add {subject} to hosts.toml. Then confirm that it is down: `pvefleet node.evidence {subject}`",
 )
 
 NO_NODE_AWAY = Kind(
     "EXP-E-0004",
-    "no node is away",
-    "Expected votes make up for nodes that are down. With all of them there is nothing to make up for.",
-    "See them all: fab cluster.status",
+    "no node is offline",
+    "Expected votes are lowered to compensate for nodes that are down. All nodes are online, so there is no reason to "
+    "lower them.",
+    "Check the cluster status: `pvefleet cluster.status`",
 )
 
 POSSIBLE_VOTES = Kind(
     "EXP-I-0005",
-    "how many votes can be expected",
-    "Corosync takes no number below the votes that are present, and one whose majority they are not gives no quorum.",
-    "The lowest number leaves quorum standing if another node dies. Once everybody is back: fab cluster.expected "
-    "--restore",
+    "valid range of expected votes",
+    "Corosync rejects a value below the number of votes present. A value so high that the votes present are not a "
+    "majority does not restore quorum.",
+    "Choose the lowest value to keep quorum if another node fails. When all nodes are online again, restore expected "
+    "votes: `pvefleet cluster.expected --restore`",
 )
 """Every kind of finding about expected votes."""

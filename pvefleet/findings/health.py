@@ -6,73 +6,78 @@ from pvefleet.findings.kind import Kind
 
 CLOCK_OFF = Kind(
     "CLK-W-0001",
-    "clock is off",
-    "The node's clock differs from ours by more than the policy allows: logs, replica ages and certificates mislead.",
-    "On {subject}: chronyc tracking",
+    "node clock is out of sync",
+    "The node's clock differs from the clock of the host running pvefleet by more than the policy allows. Log "
+    "timestamps, replica ages and certificate validity checks are unreliable.",
+    "Check the time synchronization on {subject}: `chronyc tracking`",
     acceptable=True,
 )
 
 PVE_VERSIONS_DIFFER = Kind(
     "VER-W-0001",
-    "nodes run different versions of Proxmox VE",
-    "Fine during an upgrade, not for long: migrations work from old to new only.",
-    "Finish the upgrade, one node at a time. On {node}: apt update && apt full-upgrade",
+    "nodes run different Proxmox VE versions",
+    "Mixed versions are acceptable only during an upgrade. Guests can be migrated from an older version to a newer "
+    "one, but not back.",
+    "Finish the upgrade, one node at a time. Start on {node}: `apt update && apt full-upgrade`",
     acceptable=True,
 )
 
 CLOCK_NOT_KEPT = Kind(
     "CLK-W-0002",
-    "clock is not kept by NTP",
-    "The kernel says that nothing synchronises the clock; it will drift away.",
-    "On {subject}: systemctl enable --now chrony; chronyc tracking",
+    "clock is not synchronized by NTP",
+    "The kernel reports that the node's clock is not synchronized, so the clock will drift.",
+    "Enable time synchronization on {subject}: `systemctl enable --now chrony; chronyc tracking`",
     acceptable=True,
 )
 
 COROSYNC_VERSIONS_DIFFER = Kind(
     "VER-W-0002",
-    "nodes run different versions of corosync",
-    "Reloading the configuration across versions is not supported by corosync.",
-    "Finish the upgrade, one node at a time. On {node}: apt update && apt full-upgrade",
+    "nodes run different corosync versions",
+    "Corosync does not support reloading the configuration while the nodes run different versions.",
+    "Finish the upgrade, one node at a time. Start on {node}: `apt update && apt full-upgrade`",
     acceptable=True,
 )
 
 OWN_NAME_RESOLVES_WRONG = Kind(
     "NAM-W-0001",
-    "a node's own name does not resolve to an address of its own",
-    "pve-cluster does not start where the name resolves to a loopback address or not at all; others may "
-    "connect to the wrong place.",
-    "Correct its line, and remove 127.0.1.1. On {subject}: nano /etc/hosts",
+    "hostname does not resolve to the node's own address",
+    "pve-cluster does not start if the hostname resolves to a loopback address or does not resolve. Other nodes may "
+    "connect to the wrong address.",
+    "Correct the node's entry in /etc/hosts and remove any 127.0.1.1 entry, on {subject}: `nano /etc/hosts`",
     acceptable=True,
 )
 
 NAME_RESOLVES_DIFFERENTLY = Kind(
     "NAM-W-0002",
-    "a name resolves differently on the nodes",
-    "Migration, console and SSH between nodes go by names: they must mean the same everywhere.",
-    "Make /etc/hosts or DNS agree on all of them: fab -H {nodes} cluster.exec -- getent hosts {subject}",
+    "hostname resolves differently on different nodes",
+    "Migration, consoles and SSH between nodes use hostnames, so each name must resolve to the same address on every "
+    "node.",
+    "Make /etc/hosts or DNS consistent on all nodes. Compare the results: `pvefleet -H {nodes} cluster.exec -- getent "
+    "hosts {subject}`",
     acceptable=True,
 )
 
 SERVICE_DOWN = Kind(
     "SVC-W-0001",
-    "a service does not run",
-    "A daemon of Proxmox VE is not active on this node.",
-    "On {subject}: systemctl start {unit}; journalctl -u {unit} -n 50",
+    "service is not running",
+    "A Proxmox VE service is not active on the node.",
+    "Start the service and check its log on {subject}: `systemctl start {unit}; journalctl -u {unit} -n 50`",
     acceptable=True,
 )
 
 HA_SWITCHED_OFF = Kind(
     "SVC-I-0002",
-    "HA is switched off",
-    "Its daemons do not run, and no guest is under HA: nothing is missing until one is.",
-    "Before a guest is put under HA: fab -H {nodes} cluster.exec -- systemctl enable --now pve-ha-crm pve-ha-lrm",
+    "HA services are stopped",
+    "The HA services are not running. This has no effect as long as no HA resource is configured.",
+    "Before you add an HA resource, enable the HA services: `pvefleet -H {nodes} cluster.exec -- systemctl enable "
+    "--now pve-ha-crm pve-ha-lrm`",
     acceptable=True,
 )
 
 LOGINS_DEPEND_ON_PMXCFS = Kind(
     "PRE-I-0001",
-    "logins depend on pmxcfs",
-    "sshd finds root's keys below /etc/pve alone: with pmxcfs stopped or hung nobody can log in by key.",
-    "fab -H {subject} node.prepare",
+    "SSH key login depends on pmxcfs",
+    "sshd reads root's authorized keys only from /etc/pve. If pmxcfs stops or hangs, SSH key login to the node fails.",
+    "Store a copy of the authorized keys outside /etc/pve: `pvefleet -H {subject} node.prepare`",
     acceptable=True,
 )

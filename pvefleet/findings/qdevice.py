@@ -6,102 +6,112 @@ from pvefleet.findings.kind import Kind
 
 ODD_NUMBER_OF_NODES = Kind(
     "QNT-E-0001",
-    "an odd number of nodes",
-    "Their votes cannot be split into halves. A QDevice would have as many votes as all nodes but one: when it is "
-    "away, no further node may fail. Proxmox VE does not support it.",
-    "Do without, or add a node first. Who could join: fab cluster.preflight",
+    "QDevice is not supported with an odd number of nodes",
+    "An odd number of votes cannot split evenly. The QDevice would get one vote fewer than there are nodes, so no "
+    "node could fail while the QDevice is down. Proxmox VE does not support this setup.",
+    "Run the cluster without a QDevice, or add a node first. Check which nodes could join: `pvefleet "
+    "cluster.preflight`",
 )
 
 NODE_AWAY_FROM_QDEVICE_SETUP = Kind(
     "QNT-E-0002",
-    "a node is away",
-    "A QDevice is set up and removed on all nodes at once: Proxmox VE refuses while one is offline.",
-    "Bring {subject} back. If it is gone for good: fab cluster.remove {subject} --dead",
+    "offline node blocks the QDevice change",
+    "Proxmox VE sets up and removes a QDevice on all nodes at once, and refuses to do so while a node is offline.",
+    "Bring {subject} back online. If it has failed permanently, remove it from the cluster: `pvefleet cluster.remove "
+    "{subject} --dead`",
 )
 
 OTHER_QDEVICE = Kind(
     "QNT-E-0003",
-    "there is another QDevice",
-    "A cluster has one at most.",
-    "fab cluster.qdevice-remove",
+    "another QDevice is already configured",
+    "A cluster can have only one QDevice.",
+    "Remove the existing QDevice first: `pvefleet cluster.qdevice-remove`",
 )
 
 QDEVICE_NOT_INSTALLED = Kind(
     "QNT-E-0004",
     "corosync-qdevice is not installed",
-    "Every node needs the package.",
-    "Give --install, or on {subject}: apt install corosync-qdevice",
+    "A QDevice requires the corosync-qdevice package on every node.",
+    "Pass --install, or install the package on {subject}: `apt install corosync-qdevice`",
 )
 
 NO_LOGIN_AT_QNETD = Kind(
     "QNT-E-0005",
     "no node can log in to the QNetd server",
-    "A node exchanges certificates with it over SSH, as root. Nobody is there to type a password or to agree to a "
-    "host key.",
-    "With its password, on one of the nodes: ssh-copy-id root@{subject}. Where your own key lets you in there: fab "
-    "cluster.trust --qnetd {subject}",
+    "A node must exchange certificates with the QNetd server over SSH as root. The setup is non-interactive, so it "
+    "cannot enter a password or confirm a host key.",
+    "Install a node's key using the server's root password, on any node: `ssh-copy-id root@{subject}`. Alternatively, "
+    "if your own SSH key can log in to the server: `pvefleet cluster.trust --qnetd {subject}`",
 )
 
 QNETD_NOT_RUNNING = Kind(
     "QNT-E-0006",
-    "corosync-qnetd does not run",
-    "It is the service that votes.",
-    "Give --install, or on {subject}: apt install corosync-qnetd && systemctl enable --now corosync-qnetd",
+    "corosync-qnetd is not running",
+    "corosync-qnetd is the service on the external server that provides the QDevice vote.",
+    "Pass --install, or install and start the service on {subject}: `apt install corosync-qnetd && systemctl enable "
+    "--now corosync-qnetd`",
 )
 
 QNETD_OUT_OF_REACH = Kind(
     "QNT-E-0007",
-    "the node does not reach the QNetd server",
-    "It connects to TCP port 5403. Without it the node would lack the vote that the others have.",
-    "Open the port on the server's firewall, and on what is between them. On {subject}: nc -zv {server} 5403",
+    "node cannot reach the QNetd server",
+    "The node must connect to TCP port 5403 on the QNetd server. Otherwise it does not get the QDevice vote that the "
+    "other nodes get.",
+    "Open the port in the server's firewall and in any firewall in between. Test the connection on {subject}: `nc -zv "
+    "{server} 5403`",
 )
 
 QNETD_IN_CLUSTER = Kind(
     "QNT-E-0008",
-    "the QNetd server is part of the cluster",
-    "It fails with what it is to help against: a node has a vote already, a guest needs a cluster that works.",
-    "Take a machine outside of the cluster; a small one will do, also behind a slower line. IP is its address: fab "
-    "cluster.qdevice-setup IP --install",
+    "QNetd server is part of the cluster",
+    "The QNetd server would fail together with the cluster that it should protect. A node already has a vote, and a "
+    "guest depends on a working cluster.",
+    "Use a host outside the cluster; a small host on a slower connection is sufficient. Replace IP with its address: "
+    "`pvefleet cluster.qdevice-setup IP --install`",
 )
 
 QNETD_KNOWS_NAMESAKE = Kind(
     "QNT-W-0009",
-    "the QNetd server knows another one by our cluster's name",
-    "It tells clusters apart by name, and nodes by number. A node that was removed and still runs, or another "
-    "cluster of this name, can keep ours from getting the vote.",
-    "Stop the daemon of a node that was removed, there: systemctl disable --now corosync-qdevice. Another cluster of "
-    "this name needs another server. Who it is: fab cluster.qdevice-status",
+    "QNetd server has an unknown client with this cluster's name",
+    "QNetd identifies clusters by name and nodes by ID. A removed node that is still running, or another cluster with "
+    "the same name, can prevent this cluster from getting the QDevice vote.",
+    "If the client is a removed node, disable the daemon on that node: `systemctl disable --now corosync-qdevice`. "
+    "Another cluster with the same name needs its own QNetd server. List the server's clients: `pvefleet "
+    "cluster.qdevice-status`",
     acceptable=True,
 )
 
 NO_ADDRESS_ON_LINK_0 = Kind(
     "QNT-E-0010",
-    "no address on link 0",
-    "corosync-qdevice finds the node's own address by ring0_addr, and fails without.",
-    "Give each node an address on link 0, in links of hosts.toml. Then: fab cluster.add-link --link 0",
+    "node has no address on corosync link 0",
+    "corosync-qdevice reads the node's own address from ring0_addr and fails if that setting is missing.",
+    'Add an address for link 0 to each node\'s "links" in hosts.toml. Then add the link: `pvefleet cluster.add-link '
+    "--link 0`",
 )
 
 QNETD_USED_BY_OTHERS = Kind(
     "QNT-E-0011",
-    "others use the QNetd server",
-    "Without the service they would lose a vote, and with it perhaps quorum.",
-    "If those clusters are gone, remove their certificates on {subject}: /etc/corosync/qnetd/nssdb/cluster-NAME.crt. "
-    "Else leave --purge-host out: fab cluster.qdevice-remove",
+    "other clusters use the QNetd server",
+    "If corosync-qnetd is removed from the server, the other clusters lose their QDevice vote and may lose quorum.",
+    "If those clusters no longer exist, delete their certificates (/etc/corosync/qnetd/nssdb/cluster-NAME.crt) from "
+    "{subject}. Otherwise remove the QDevice without --purge-host: `pvefleet cluster.qdevice-remove`",
 )
 
 QDEVICE_LEFTOVERS = Kind(
     "QNT-W-0012",
-    "something is left of a QDevice",
-    "The cluster has none, but the node has keys or a daemon of one. Proxmox VE's own setup fails over them.",
-    "fab cluster.qdevice-remove",
+    "node has leftovers of a previous QDevice",
+    "The cluster has no QDevice, but the node still has QDevice certificates or the daemon. These leftovers make "
+    "pvecm qdevice setup fail.",
+    "Remove the leftovers: `pvefleet cluster.qdevice-remove`",
 )
 
 QNETD_CERTIFICATE_THERE = Kind(
     "QNT-W-0013",
-    "the QNetd server has a certificate for our cluster's name",
-    "The cluster has no QDevice: it is of an earlier one, or of another cluster of this name that is not connected "
-    "now. The server cannot tell the two apart, and neither would get its vote reliably.",
-    "Nothing, if ours had a QDevice there before. Else take another QNetd server. What there is: fab "
-    "cluster.qdevice-status",
+    "QNetd server already has a certificate for this cluster name",
+    "This cluster has no QDevice, so the certificate belongs to an earlier QDevice or to another cluster with the "
+    "same name that is currently disconnected. The server cannot distinguish two such clusters, and neither would get "
+    "its vote reliably.",
+    "No action is needed if this cluster has used this QNetd server before. Otherwise use a different server. Show "
+    "the QDevice status: `pvefleet cluster.qdevice-status`",
 )
 """Every kind of finding about setting up and removing a QDevice."""

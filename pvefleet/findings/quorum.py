@@ -7,85 +7,89 @@ from pvefleet.findings.kind import Kind
 QUORUM_LOST = Kind(
     "QUO-E-0001",
     "quorum is lost",
-    "No node that was read has quorum: /etc/pve is read-only, no guest can be started, nodes with active "
-    "HA reset themselves.",
-    "Bring nodes back, first those that are only cut off. If none comes, and every absent one is proven off: fab "
-    "cluster.expected {votes}",
+    "No reachable node is quorate. /etc/pve is read-only, no guest can be started, and nodes with active HA resources "
+    "fence themselves.",
+    "Bring the missing nodes back online, starting with those that are only isolated. If that is not possible and "
+    "every missing node is confirmed down, lower expected votes: `pvefleet cluster.expected {votes}`",
 )
 
 CLUSTER_SPLIT = Kind(
     "QUO-E-0002",
-    "the cluster is split",
-    "The nodes do not see the same members.",
-    "Change nothing on the part without quorum. Whose configuration wins when they meet: fab cluster.compare. What "
-    "parts them: fab cluster.links",
+    "cluster is partitioned",
+    "The nodes report different corosync memberships.",
+    "Make no changes in a partition that is not quorate. Check which copy of /etc/pve will prevail when the "
+    "partitions merge: `pvefleet cluster.compare`. Find the failed links: `pvefleet cluster.links`",
 )
 
 EXPECTED_VOTES_SET_BY_HAND = Kind(
     "QUO-W-0003",
-    "expected votes were set by hand",
-    "The expected votes are not the sum of the nodelist's: somebody ran pvecm expected. It lasts until "
-    "the next reload.",
-    "Leave nodes, storages and guests as they are until then: what this side writes wins. Before a node comes back: "
-    "fab cluster.compare. Once all nodes are back: fab cluster.expected --restore",
+    "expected votes were set manually",
+    "Expected votes differ from the sum of the votes in the nodelist because pvecm expected was run. The setting "
+    "lasts until corosync next reloads its configuration.",
+    "Do not change nodes, storage or guests for now: changes in this partition will overwrite those of the missing "
+    "nodes. Before a node rejoins, compare the copies of /etc/pve: `pvefleet cluster.compare`. When all nodes are "
+    "online, restore expected votes: `pvefleet cluster.expected --restore`",
     acceptable=True,
 )
 
 DIFFERENT_RINGS = Kind(
     "QUO-W-0004",
-    "nodes of one side are in different rings",
-    "They name the same members, but not the same ring: the membership was changing while they were read, or one "
-    "of them is stuck in an old one.",
-    "Look again in ten seconds. If it stays so, {node} is behind: fab -H {node} cluster.logs --unit corosync --since "
-    "15m",
+    "nodes in one partition report different ring IDs",
+    "The nodes report the same members but different corosync ring IDs. Either the membership changed while they were "
+    "being read, or one node is stuck in an old ring.",
+    "Check again in ten seconds. If the difference persists, read the corosync log of {node}, which has the oldest "
+    "ring ID: `pvefleet -H {node} cluster.logs --unit corosync --since 15m`",
     acceptable=True,
 )
 
 JUST_BOOTED = Kind(
     "QUO-W-0005",
     "node has just booted",
-    "Its corosync is starting, or has not found the others yet: that takes some seconds.",
-    "Look again in a minute: fab cluster.status",
+    "Corosync on the node is still starting or has not yet found the other nodes. This takes a few seconds.",
+    "Check again in a minute: `pvefleet cluster.status`",
     acceptable=True,
 )
 
 QDEVICE_NOT_CONNECTED = Kind(
     "QDV-W-0001",
     "QDevice is not connected",
-    "The QNetd server does not answer, or refuses: its vote is missing, and the next node that fails may cost quorum.",
-    "A removed node that the server still knows keeps the state at Connecting. On {server}: systemctl status "
-    "corosync-qnetd; corosync-qnetd-tool -l",
+    "The QNetd server is unreachable or refuses the connection. The QDevice vote is missing, so the next node failure "
+    "may cause a loss of quorum.",
+    "If the state stays at Connecting, a removed node may still be registered with the server. Check the service and "
+    "its clients on {server}: `systemctl status corosync-qnetd; corosync-qnetd-tool -l`",
     acceptable=True,
 )
 
 QDEVICE_NOT_RUNNING = Kind(
     "QDV-W-0002",
-    "QDevice daemon does not run",
-    "corosync.conf has a QDevice, but this node does not take part in it: without the vote it may lose quorum "
-    "where its peers keep it.",
-    "On {subject}: systemctl start corosync-qdevice; journalctl -u corosync-qdevice -n 50",
+    "corosync-qdevice is not running",
+    "A QDevice is configured in corosync.conf, but this node does not get its vote. The node may lose quorum in "
+    "situations where the other nodes keep it.",
+    "Start the service and check its log on {subject}: `systemctl start corosync-qdevice; journalctl -u "
+    "corosync-qdevice -n 50`",
     acceptable=True,
 )
 
 QDEVICE_WITHOUT_VOTE = Kind(
     "QDV-W-0003",
-    "QDevice casts no vote",
-    "It is connected, but QNetd does not give its vote to this node's part of the cluster.",
-    "See for whom its server votes: fab cluster.qdevice-status",
+    "QDevice is not casting a vote",
+    "The QDevice is connected, but the QNetd server does not give its vote to this node's partition.",
+    "Check which partition gets the vote: `pvefleet cluster.qdevice-status`",
     acceptable=True,
 )
 
 COROSYNC_NOT_RUNNING = Kind(
     "COR-E-0001",
-    "corosync does not run",
-    "The node is up, but no member of the cluster.",
-    "On {subject}: corosync -t && systemctl start corosync; journalctl -u corosync -n 50",
+    "corosync is not running",
+    "The node is up, but it is not a cluster member while corosync is stopped.",
+    "Validate the configuration, start corosync and check its log on {subject}: `corosync -t && systemctl start "
+    "corosync; journalctl -u corosync -n 50`",
 )
 
 COROSYNC_SILENT = Kind(
     "COR-E-0002",
-    "corosync does not answer",
-    "The process is there, but its tools hang: frozen or starved.",
-    "Look at the load, and for a stopped process, before anything is restarted. On {subject}: uptime; ps -o "
-    "stat,pid,comm -C corosync",
+    "corosync is unresponsive",
+    "The corosync process exists, but its command-line tools hang. The process is frozen or starved of CPU time.",
+    "Before you restart anything, check the load and the state of the corosync process on {subject}: `uptime; ps -o "
+    "stat,pid,comm -C corosync`",
 )

@@ -4,14 +4,15 @@ from pvefleet.findings.kind import Kind
 
 DISK_FULL = Kind(
     "STO-W-0001",
-    "a disk or a storage is nearly full",
-    "With its own disk full a node cannot write to /etc/pve; guests on a full storage stand still.",
-    "fab runbook.show disk-full --set node={subject}",
+    "disk or storage is nearly full",
+    "A node with a full root disk cannot write to /etc/pve. Guests on a full storage stall.",
+    "Follow the runbook for a full disk: `pvefleet runbook.show disk-full --set node={subject}`",
 )
 
 STORAGE_SILENT = Kind(
     "STO-W-0002",
-    "a storage is not online",
-    "Guests with disks there hang or do not start, and the web interface may show whole nodes with question marks.",
-    "On {node}: pvesm status --storage {subject}",
+    "storage is not online",
+    "Guests with disks on this storage hang or fail to start, and the web interface may show entire nodes with "
+    "question marks.",
+    "Check the storage status on {node}: `pvesm status --storage {subject}`",
 )
