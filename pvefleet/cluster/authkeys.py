@@ -17,5 +17,5 @@ def authkey_findings(cluster: str, keys: Mapping[str, str]) -> Iterator[Finding]
         member = next(name for name, key in keys.items() if key == right)
         evidence = [f"{name} {key[:12]}…" for name, key in keys.items()]
         yield AUTHKEYS_DIFFER.finding(
-            cluster, "the nodes have different authkeys", evidence, node=others[0], member=member
+            cluster, "the nodes have different corosync authkeys", evidence, node=others[0], member=member
         )

@@ -46,22 +46,23 @@ def agent_findings(facts: ClusterFacts) -> Iterator[Finding]:
         if node.agent is None:
             continue
         if node.agent.version != VERSION:
-            message = f"{node.name} has pvefleet {node.agent.version}, and this is {VERSION}"
+            message = (
+                f"the pvefleet agent on {node.name} is version {node.agent.version}, but this program is {VERSION}"
+            )
             yield AGENT_OF_ANOTHER_VERSION.finding(node.name, message)
-        whose = f"the black box of {node.name}"
+        box = f"the black box (cluster state record) on {node.name}"
         if node.machine.value and min(node.agent.age, node.machine.value.uptime) > _STALE:
-            yield BLACK_BOX_UNUSABLE.finding(node.name, f"{whose} was not written for {span(node.agent.age)}")
+            yield BLACK_BOX_UNUSABLE.finding(node.name, f"{box} has not been updated for {span(node.agent.age)}")
         elif node.last_seen and node.last_seen.problem:
-            yield BLACK_BOX_UNUSABLE.finding(node.name, f"{whose} was not read: {node.last_seen.problem.message}")
+            yield BLACK_BOX_UNUSABLE.finding(node.name, f"{box} could not be read: {node.last_seen.problem.message}")
 
 
 def _knew(name: str, last: LastSeen, holder: NodeFacts) -> Finding:
     machine = holder.machine.value
     when = f"{span(max(0.0, machine.clock - last.at))} ago" if machine else f"at {_moment(last.at)}"
     running = sum(one.state == "running" for one in last.guests)
-    message = (
-        f"{when} {name} had {count(len(last.guests), 'guest')}, {running} running, by the black box of {holder.name}"
-    )
+    guests = count(len(last.guests), "guest")
+    message = f"{name} had {guests} ({running} running) {when}, according to the black box on {holder.name}"
     lines = [_guest(one) for one in sorted(last.guests, key=lambda one: (one.state != "running", one.vmid))]
     return BLACK_BOX_KNEW.finding(name, message, lines, node=holder.name, file=f"{LAST_SEEN}/{last.node}.zip")
 
@@ -71,7 +72,8 @@ def _guest(guest: LastGuest) -> str:
 
 
 def _copy(copy: LastCopy) -> str:
-    return f"job {copy.job} to {copy.target}, " + (f"copy of {_moment(copy.of)}" if copy.of else "no copy known")
+    replica = f"last sync {_moment(copy.of)}" if copy.of else "no known replica"
+    return f"replication job {copy.job} to {copy.target}, {replica}"
 
 
 def _moment(seconds: float) -> str:

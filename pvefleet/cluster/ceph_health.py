@@ -57,7 +57,7 @@ def monitors_whole(facts: ClusterFacts) -> Verdict:
     if status.value is None:
         return _unanswered(status)
     there, every = len(status.value.quorum_names), status.value.monitors
-    return MET if there >= every else unmet(f"only {there} of Ceph's {every} monitors are in quorum")
+    return MET if there >= every else unmet(f"only {there} of {every} Ceph monitors are in quorum")
 
 
 def osds_up(facts: ClusterFacts, *, before: Collection[int] | None = None) -> Verdict:
@@ -70,8 +70,8 @@ def osds_up(facts: ClusterFacts, *, before: Collection[int] | None = None) -> Ve
     down = [f"osd.{number}" for number in sorted(wanted) if number in now and not now[number].is_up]
     out = [f"osd.{number}" for number in sorted(wanted) if number in now and not now[number].is_in]
     if down:
-        return unmet(f"down in Ceph: {_some(down)}")
-    return unmet(f"taken out of Ceph: {_some(out)}") if out else MET
+        return unmet(f"Ceph OSDs are down: {_some(down)}")
+    return unmet(f"Ceph OSDs are marked out: {_some(out)}") if out else MET
 
 
 def osds_there(facts: ClusterFacts) -> tuple[int, ...]:
@@ -88,19 +88,19 @@ def data_whole(facts: ClusterFacts) -> Verdict:
     for state, number in status.value.pg_states:
         words = set(state.split("+"))
         if not {"active", "clean"} <= words <= _HARMLESS:
-            return unmet(f"{count(number, 'placement group')} of Ceph: {state}")
+            return unmet(f"Ceph has {count(number, 'placement group')} in state {state}")
     return MET
 
 
 def judged(facts: ClusterFacts, *, node: str) -> Verdict:
     """Does Ceph say whether it can do without the OSDs and the monitor of *node*? Takes facts with CEPH_STOP."""
     if daemons(facts, node) is None:
-        return unmet(f"whether {node} runs a part of Ceph was not seen")
+        return unmet(f"could not determine whether {node} runs Ceph OSDs or monitors")
     if not runs_on(facts, node):
         return MET
     stop = next(one.ceph_stop for one in facts.seen if one.name == node)
     if stop is None:
-        return unmet(f"whether Ceph can do without {node} was not asked")
+        return unmet(f"the Ceph ok-to-stop check was not run for {node}")
     return _unanswered(*_whole(facts), *(one for one in (stop.osds, stop.monitors) if one is not None))
 
 
@@ -115,11 +115,11 @@ def not_refused(facts: ClusterFacts, *, node: str) -> Verdict:
     stop = next((seen.ceph_stop for seen in facts.seen if seen.name == node), None)
     osds = stop.osds.value if stop and stop.osds else None
     if osds is not None and osds.unknown_pgs:
-        return unmet(f"Ceph does not know the state of {count(osds.unknown_pgs, 'placement group')}")
+        return unmet(f"Ceph has {count(osds.unknown_pgs, 'placement group')} in an unknown state")
     if osds is not None and not osds.ok_to_stop:
-        return unmet(f"without the OSDs of {node}, {count(osds.num_not_ok_pgs, 'placement group')} would be offline")
+        return unmet(f"stopping the OSDs on {node} would take {count(osds.num_not_ok_pgs, 'placement group')} offline")
     refusal = stop.monitors.value if stop and stop.monitors else ""
-    return unmet(f"Ceph's monitors would lose quorum without {node}: {refusal}") if refusal else MET
+    return unmet(f"the Ceph monitors would lose quorum without {node}: {refusal}") if refusal else MET
 
 
 def noout_set(facts: ClusterFacts) -> Verdict:
@@ -127,7 +127,7 @@ def noout_set(facts: ClusterFacts) -> Verdict:
     _, dump = _whole(facts)
     if dump.value is None:
         return _unanswered(dump)
-    return MET if NOOUT in dump.value.flags else unmet("noout is not set in Ceph")
+    return MET if NOOUT in dump.value.flags else unmet("the Ceph noout flag is not set")
 
 
 def noout_not_ours(facts: ClusterFacts) -> Verdict:
@@ -135,7 +135,7 @@ def noout_not_ours(facts: ClusterFacts) -> Verdict:
     by = _first(one.noout_by for one in _asked(facts))
     if by.value is None:
         return _unanswered(by)
-    return unmet(f"noout is still set in Ceph, by {by.value}") if by.value else MET
+    return unmet(f"the Ceph noout flag is still set (set by {by.value})") if by.value else MET
 
 
 def standing_findings(facts: ClusterFacts) -> Iterator[Finding]:
@@ -144,7 +144,7 @@ def standing_findings(facts: ClusterFacts) -> Iterator[Finding]:
         return
     by = _first(one.noout_by for one in _asked(facts)).value
     if by and noout_set(facts).met:
-        yield NOOUT_STANDS.finding(monitor_nodes(facts)[0], f"noout is still set in Ceph, by {by}")
+        yield NOOUT_STANDS.finding(monitor_nodes(facts)[0], f"the Ceph noout flag is still set (set by {by})")
 
 
 def fault_findings(facts: ClusterFacts) -> Iterator[Finding]:
@@ -157,9 +157,9 @@ def fault_findings(facts: ClusterFacts) -> Iterator[Finding]:
     unread = [node.name for node in facts.nodes if not node.read]
     if unread and (away := [f"osd.{one}" for one in down if one not in where]):
         subject = unread[0] if len(unread) == 1 else facts.cluster
-        yield OSDS_AWAY.finding(subject, f"down in Ceph while {', '.join(unread)} did not answer: {_some(away)}")
+        yield OSDS_AWAY.finding(subject, f"Ceph OSDs are down ({_some(away)}), and {', '.join(unread)} did not respond")
     if full := sorted(_FULL.intersection(status.value.checks if status.value else ())):
-        yield CEPH_FULL.finding(facts.cluster or "cluster", f"Ceph is full, or nearly: {', '.join(full)}")
+        yield CEPH_FULL.finding(facts.cluster or "cluster", f"Ceph is full or nearly full: {', '.join(full)}")
 
 
 def _asked(facts: ClusterFacts) -> Iterator[CephFacts]:
@@ -182,7 +182,8 @@ def _unanswered(*asked: Seen[Any]) -> Verdict:
     silent = next((one for one in asked if one.value is None), None)
     if silent is None:
         return MET
-    return unmet(f"Ceph gives no answer: {silent.problem.message if silent.problem else 'no monitor was read'}")
+    reason = silent.problem.message if silent.problem else "no monitor node could be read"
+    return unmet(f"could not query Ceph: {reason}")
 
 
 def _some(names: list[str]) -> str:

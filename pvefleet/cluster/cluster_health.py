@@ -27,9 +27,9 @@ def everyone_read(facts: ClusterFacts) -> Verdict:
     unread = [node for node in facts.nodes if not node.read]
     if unread:
         error = unread[0].error
-        return unmet(f"{unread[0].name} was not read: {error.message if error else 'no answer'}")
+        return unmet(f"{unread[0].name} could not be read: {error.message if error else 'no response'}")
     unlisted = [peer.name for peer in membership(facts).peers if not peer.listed]
-    return unmet(f"{unlisted[0]} is a member and not in hosts.toml") if unlisted else MET
+    return unmet(f"cluster member {unlisted[0]} is not listed in hosts.toml") if unlisted else MET
 
 
 def members_whole(facts: ClusterFacts) -> Verdict:
@@ -39,20 +39,22 @@ def members_whole(facts: ClusterFacts) -> Verdict:
         return read
     members = membership(facts)
     if not members.peers:
-        return unmet("no corosync.conf was read")
+        return unmet("corosync.conf could not be read on any node")
     everyone = {peer.nodeid for peer in members.peers}
     for node in facts.nodes:
         status = node.quorum.value
         if status is None:
-            return unmet(f"corosync on {node.name} does not answer")
+            return unmet(f"corosync on {node.name} is not responding")
         away = sorted(everyone - {member.nodeid for member in status.members})
         if away:
             names = ", ".join(members.name_of(one) for one in away)
-            return unmet(f"{node.name} does not see {names} as a member")
+            return unmet(f"the corosync membership of {node.name} does not include {names}")
         if not status.quorate:
-            return unmet(f"{node.name} has no quorum")
+            return unmet(f"{node.name} is not quorate")
     rings = {node.quorum.value.ring_id for node in facts.nodes if node.quorum.value}
-    return MET if len(rings) == 1 else unmet(f"the nodes are in different rings: {', '.join(sorted(rings))}")
+    if len(rings) == 1:
+        return MET
+    return unmet(f"the nodes report different corosync ring IDs: {', '.join(sorted(rings))}")
 
 
 def ring_ids(facts: ClusterFacts) -> Hashable:
@@ -69,9 +71,9 @@ def all_connected(rows: Iterable[LinkRow]) -> Verdict:
     """Are these links connected? One that nobody speaks of is not."""
     for row in rows:
         if row.state is LinkState.DOWN:
-            return unmet(f"link {row.link} from {row.source} to {row.target} is down")
+            return unmet(f"corosync link {row.link} from {row.source} to {row.target} is down")
         if row.state is not LinkState.CONNECTED:
-            return unmet(f"{row.source} does not say how link {row.link} to {row.target} is")
+            return unmet(f"the state of corosync link {row.link} from {row.source} to {row.target} is unknown")
     return MET
 
 
@@ -88,14 +90,15 @@ def one_config(facts: ClusterFacts) -> Verdict:
         local, record, cmap = node.conf_running_file.value, node.conf_cluster_file.value, node.cmap.value
         if local is None or record is None:
             lacking = node.conf_running_file if local is None else node.conf_cluster_file
-            return unmet(f"{lacking.source} on {node.name} was not read")
+            return unmet(f"{lacking.source} on {node.name} could not be read")
         if cmap is None:
-            return unmet(f"corosync on {node.name} does not say what it runs")
+            return unmet(f"the running corosync configuration on {node.name} could not be read")
         if local.digest != record.digest:
-            return unmet(f"{node.conf_running_file.source} on {node.name} is not what /etc/pve/corosync.conf says")
+            return unmet(f"{node.conf_running_file.source} on {node.name} differs from /etc/pve/corosync.conf")
         running = cmap.int("totem.config_version")
         if running != local.conf.config_version:
-            return unmet(f"{node.name} runs version {running}, its file has {local.conf.config_version}")
+            written = local.conf.config_version
+            return unmet(f"corosync on {node.name} runs config version {running}, but corosync.conf has {written}")
         digests[node.name], versions[node.name] = local.digest, running
     if len(set(digests.values())) == 1:
         return MET
@@ -116,8 +119,8 @@ def conf_accepted(facts: ClusterFacts, *, node: str) -> Verdict:
     test = seen.value if seen else None
     if test is None:
         said = f": {seen.problem.message}" if seen and seen.problem else ""
-        return unmet(f"corosync -t on {node} gave no answer{said}")
-    return MET if test.valid else unmet(f"corosync on {node} would not start again: {test.said}")
+        return unmet(f"could not validate corosync.conf on {node} with corosync -t{said}")
+    return MET if test.valid else unmet(f"corosync on {node} would fail to restart: {test.said}")
 
 
 def room_to_start(facts: ClusterFacts, *, node: str) -> Verdict:
@@ -129,11 +132,11 @@ def room_to_start(facts: ClusterFacts, *, node: str) -> Verdict:
     process = _node(facts, node)
     start = process.corosync_start if process else None
     if start is None or start.room.value is None or start.shared.value is None:
-        return unmet(f"the room left on {node} is not known")
+        return unmet(f"the free space on the disk or in /dev/shm of {node} is unknown")
     if start.room.value < _LEAST_ROOM:
-        return unmet(f"the disk of {node} is full: corosync could not write there")
+        return unmet(f"the disk of {node} is full, so corosync could not write its state files")
     if start.shared.value < _LEAST_SHARED:
-        return unmet(f"/dev/shm of {node} is full: nobody could reach corosync")
+        return unmet(f"/dev/shm on {node} is full, so pmxcfs and other local clients could not connect to corosync")
     return MET
 
 
@@ -146,14 +149,14 @@ def key_shared(facts: ClusterFacts, *, node: str) -> Verdict:
     keys = {seen.name: seen.corosync_start.authkey for seen in facts.nodes if seen.corosync_start}
     mine = keys.get(node)
     if mine is None or (mine.problem and mine.kind is not ProblemKind.ABSENT):
-        return unmet(f"/etc/corosync/authkey on {node} was not read")
+        return unmet(f"/etc/corosync/authkey on {node} could not be read")
     for name, key in keys.items():
         if key.problem and key.kind is not ProblemKind.ABSENT:
-            return unmet(f"/etc/corosync/authkey on {name} was not read")
+            return unmet(f"/etc/corosync/authkey on {name} could not be read")
         if key.value != mine.value:
             lacks = node if mine.value is None else name if key.value is None else ""
             how = f"is missing on {lacks}" if lacks else f"differs between {node} and {name}"
-            return unmet(f"/etc/corosync/authkey {how}: {node} would not find the others again")
+            return unmet(f"/etc/corosync/authkey {how}: {node} could not rejoin the cluster after a corosync restart")
     return MET
 
 
@@ -161,7 +164,7 @@ def restarted(facts: ClusterFacts, *, node: str, since: str) -> Verdict:
     """Does another corosync run on *node* than when :func:`corosync_start` was *since*?"""
     now = corosync_start(facts, node)
     if now is None:
-        return unmet(f"corosync on {node} does not run")
+        return unmet(f"corosync is not running on {node}")
     return MET if now != since else unmet(f"corosync on {node} has not been restarted")
 
 
@@ -178,7 +181,7 @@ def start_unseen(facts: ClusterFacts, node: str) -> str:
     seen = _node(facts, node)
     asked = (seen.machine, seen.corosync.started) if seen and seen.corosync else ()
     problem = next((one.problem for one in asked if one.problem), None)
-    return f"since when corosync on {node} runs is not known: {problem.message if problem else 'it was not read'}"
+    return f"the start time of corosync on {node} is unknown: {problem.message if problem else 'it could not be read'}"
 
 
 def pmxcfs_writable(facts: ClusterFacts, *, node: str) -> Verdict:
@@ -187,11 +190,11 @@ def pmxcfs_writable(facts: ClusterFacts, *, node: str) -> Verdict:
     state = seen.pmxcfs.value if seen else None
     if seen and seen.pmxcfs.kind is ProblemKind.TIMED_OUT:
         # A node that has much to do may answer a moment later.
-        return Verdict(False, f"/etc/pve on {node} did not answer", passes=True)
+        return Verdict(False, f"reading /etc/pve on {node} timed out", passes=True)
     if state is None:
-        return unmet(f"/etc/pve on {node} was not read")
+        return unmet(f"/etc/pve on {node} could not be read")
     if not state.mounted:
-        return unmet(f"/etc/pve on {node} is not there")
+        return unmet(f"/etc/pve is not mounted on {node}")
     return MET if state.writable else unmet(f"/etc/pve on {node} is read-only")
 
 
@@ -202,27 +205,27 @@ def ha_settled(facts: ClusterFacts) -> Verdict:
     """
     view = ha_view(facts, membership(facts))
     if view.files is None:
-        return unmet("no node gave its copy of the HA files")
+        return unmet("the HA files in /etc/pve could not be read on any node")
     if (not view.used and not view.node_states) or by_stopping(view):
         return MET
     if view.used and not view.managed:
-        return unmet("the HA manager does not report")
+        return unmet("the HA manager (CRM) is not updating its status")
     for agent in view.agents:
         state = view.node_states.get(agent.name)
         if state is None and view.used:
-            return unmet(f"the HA manager does not know {agent.name}")
+            return unmet(f"{agent.name} is not listed in the HA manager status")
         if state is not None and state not in ("online", "maintenance"):
-            return unmet(f"the HA manager sees {agent.name} as {state}")
+            return unmet(f"the HA manager reports {agent.name} in state {state}")
         if agent.status is None and view.used:
-            return unmet(f"no report of the HA agent of {agent.name} was read")
+            return unmet(f"the status of the HA LRM on {agent.name} could not be read")
         if agent.status is not None and agent.status.state == "lost_agent_lock":
-            return unmet(f"the HA agent of {agent.name} has lost its lock")
+            return unmet(f"the HA LRM on {agent.name} has lost its agent lock")
         if agent.status is not None and agent.age is None:
-            return unmet(f"it was not seen when the HA agent of {agent.name} reported last")
+            return unmet(f"the time of the last status update by the HA LRM on {agent.name} is unknown")
         if agent.status is not None and agent.age is not None and agent.age > HA_FRESH_SECONDS:
-            return unmet(f"the HA agent of {agent.name} has not reported for {agent.age:.0f} s")
+            return unmet(f"the HA LRM on {agent.name} has not updated its status for {agent.age:.0f} s")
         if agent.age is not None and agent.age < -DRIFT_SECONDS:
-            return unmet(f"the HA agent of {agent.name} has reported in the future: its clock has been set back")
+            return unmet(f"the HA LRM status of {agent.name} has a future timestamp: the node's clock was set back")
     return MET
 
 
@@ -246,7 +249,7 @@ def watchdog_said(facts: ClusterFacts, name: str) -> str:
     """Return what is known of the watchdog of one of those, a clause."""
     node = _node(facts, name)
     seen = node.ha.watchdog.value if node and node.ha else None
-    return f"{'the' if seen else 'it was not seen whether the'} watchdog of {name} is armed"
+    return f"the HA watchdog on {name} is armed" if seen else f"the state of the HA watchdog on {name} is unknown"
 
 
 def released_nodes(facts: ClusterFacts) -> tuple[str, ...]:

@@ -37,7 +37,8 @@ def config_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
     record = conf_of_record(facts)
     removed = [node.name for node in facts.seen if was_removed(node, record)]
     for name in removed:
-        yield REMOVED_NODE_UP.finding(name, f"{name} was removed from the cluster, and runs with what it had of it")
+        message = f"{name} was removed from the cluster but is still running with the old cluster configuration"
+        yield REMOVED_NODE_UP.finding(name, message)
     versions = {
         node.name: version
         for node in facts.seen
@@ -45,12 +46,12 @@ def config_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
     }
     behind = [name for name, version in versions.items() if version < max(versions.values())]
     if behind:
-        evidence = [f"{name} runs version {version}" for name, version in versions.items()]
+        evidence = [f"{name} runs config version {version}" for name, version in versions.items()]
         message = "the nodes run different versions of corosync.conf"
         files = {node.name: node.conf_running_file.value for node in facts.seen}
         file, fix = files[behind[0]], ""
         if file is not None and file.conf.config_version == max(versions.values()):
-            fix = "{node} has the file, and has only to load it. On {node}: corosync -t && corosync-cfgtool -R"
+            fix = "The file is current but not loaded. Reload it on {node}: `corosync -t && corosync-cfgtool -R`"
         yield CONF_VERSIONS_DIFFER.finding(facts.cluster or "cluster", message, evidence, fix=fix, node=behind[0])
     for node in facts.seen:
         yield from _files(node, told=node.name in behind)
@@ -67,9 +68,11 @@ def _files(node: NodeFacts, *, told: bool) -> Iterator[Finding]:
             f"/etc/pve/corosync.conf: version {record.conf.config_version}",
             f"/etc/corosync/corosync.conf: version {local.conf.config_version}",
         ]
-        yield CONF_COPIES_DIFFER.finding(node.name, f"the two copies of corosync.conf on {node.name} differ", evidence)
+        message = f"the local corosync.conf on {node.name} differs from the one in /etc/pve"
+        yield CONF_COPIES_DIFFER.finding(node.name, message, evidence)
     if local and running is not None and not told and local.conf.config_version != running:
-        message = f"corosync on {node.name} runs version {running}, its file holds {local.conf.config_version}"
+        written = local.conf.config_version
+        message = f"corosync on {node.name} runs config version {running}, but corosync.conf has {written}"
         yield CONF_NOT_LOADED.finding(node.name, message)
 
 
@@ -85,10 +88,10 @@ def _left_over(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]
     for name in sorted(set(copy.folders.value) - live - {node.name for node in record.conf.nodes}):
         owned = copy.guests_owned.value.guests if copy.guests_owned.value else ()
         guests = ", ".join(str(guest.vmid) for guest in owned if guest.node == name)
-        message = f"/etc/pve/nodes/{name} is there, and the cluster has no node {name}"
-        evidence = [f"it has the configurations of guests: {guests}"] if guests else []
-        fix = "fab cluster.remove {subject} --dead --plan" if guests else ""
-        yield LEFT_NODE_IN_ETC_PVE.finding(name, message, evidence, fix=fix)
+        message = f"/etc/pve/nodes/{name} exists, but {name} is not a node of the cluster"
+        evidence = [f"guest configurations in this directory: {guests}"] if guests else []
+        fix = "Preview the cleanup of the failed node: `pvefleet cluster.remove {subject} --dead --plan`"
+        yield LEFT_NODE_IN_ETC_PVE.finding(name, message, evidence, fix=fix if guests else "")
 
 
 def _inventory(facts: ClusterFacts, membership: Membership, removed: Collection[str]) -> Iterator[Finding]:
@@ -98,19 +101,19 @@ def _inventory(facts: ClusterFacts, membership: Membership, removed: Collection[
         file = own_conf(node)
         name = file.conf.cluster_name if file else ""
         if name and facts.cluster and name != facts.cluster:
-            message = f"{node.name} belongs to cluster {name}, hosts.toml lists it under {facts.cluster}"
+            message = f"{node.name} belongs to cluster {name}, but hosts.toml lists it under {facts.cluster}"
             yield NODE_OF_ANOTHER_CLUSTER.finding(node.name, message)
         elif file and in_another(node.fingerprint, facts.fingerprint):
-            message = f"{node.name} belongs to another cluster that is named {facts.cluster} too"
-            evidence = [f"{node.name} has {node.fingerprint}, the others have {facts.fingerprint}"]
+            message = f"{node.name} belongs to a different cluster that is also named {facts.cluster}"
+            evidence = [f"cluster fingerprint: {node.fingerprint} on {node.name}, {facts.fingerprint} on other nodes"]
             yield NODE_OF_ANOTHER_CLUSTER.finding(node.name, message, evidence)
     if not membership.peers:
         return
     for peer in membership.peers:
         if not peer.listed:
-            message = f"{peer.name} is a node of the cluster, but not in hosts.toml"
+            message = f"cluster member {peer.name} is not listed in hosts.toml"
             yield MEMBER_NOT_IN_INVENTORY.finding(peer.name, message)
     for node in facts.nodes:
         known = membership.by_name(node.name) is not None or node.name in removed
         if not known and not (node.read and in_no_cluster(node)):
-            yield NOT_IN_NODELIST.finding(node.name, f"{node.name} is in hosts.toml, but not in corosync's nodelist")
+            yield NOT_IN_NODELIST.finding(node.name, f"{node.name} is in hosts.toml but not in the corosync nodelist")

@@ -39,9 +39,9 @@ def still_away(facts: ClusterFacts, *, lost: str, since: int) -> Verdict:
     """Has the node been away since then? If it was back meanwhile, it may have written for days, and no copy has it."""
     now = died_at(facts, lost)
     if now is None:
-        return unmet(f"nobody says since when {lost} is away")
+        return unmet(f"could not determine when {lost} left the corosync membership")
     if now > since + _NOTICED:
-        return unmet(f"{lost} has been back since the plan was made, and may have written: make a new plan")
+        return unmet(f"{lost} was online again after the plan was made and may have newer data: create a new plan")
     return MET
 
 

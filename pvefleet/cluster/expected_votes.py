@@ -44,31 +44,33 @@ def expected_findings(facts: ClusterFacts, wanted: int) -> Iterator[Finding]:
     subject = facts.cluster or "cluster"
     status = view(facts)
     if status is None:
-        yield MEMBERS_UNKNOWN.finding(subject, "no node says which members it sees")
+        yield MEMBERS_UNKNOWN.finding(subject, "the corosync membership could not be read on any node")
         return
     if len(membership(facts).partitions) > 1:
-        yield MEMBERS_SEEN_DIFFERENTLY.finding(subject, "the nodes that were read do not see the same members")
+        yield MEMBERS_SEEN_DIFFERENTLY.finding(subject, "the reachable nodes report different corosync memberships")
     proofs = {proof.node: proof for proof in facts.proofs}
     for name in absent(facts):
         proof = proofs.get(name)
         if proof is None:
-            yield AWAY_NODE_NOT_LOOKED_FOR.finding(name, f"{name} is away, and nobody has looked for it")
+            yield AWAY_NODE_NOT_LOOKED_FOR.finding(name, f"{name} is offline and was not checked for signs of life")
         elif not proof.suffices:
             yield from proof.findings
     if not absent(facts):
-        yield NO_NODE_AWAY.finding(subject, "every node of the nodelist is a member: there is nothing to make up for")
+        yield NO_NODE_AWAY.finding(subject, "all nodes are online, so there is no reason to lower expected votes")
     out_of_range = tuple(votes.expected_findings(status, wanted, subject))
     yield from out_of_range
     if not out_of_range:
         valid = votes.expected_range(status, configured_votes(facts))
-        message = f"{wanted} of {valid.lowest} to {valid.highest} votes that can be expected here"
+        message = f"expected votes will be set to {wanted} (valid range: {valid.lowest} to {valid.highest})"
         yield POSSIBLE_VOTES.finding(subject, message, valid.explained())
 
 
 def members_are(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
     """Are the members still exactly these?"""
     now = present(facts)
-    return MET if set(now) == set(names) else unmet(f"the members are now {', '.join(now) or 'nobody'}")
+    if set(now) == set(names):
+        return MET
+    return unmet(f"the corosync membership has changed and is now {', '.join(now) or 'empty'}")
 
 
 def absent_proven(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
@@ -77,8 +79,8 @@ def absent_proven(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
     for name in names:
         proof = proofs.get(name)
         if proof is None or not proof.suffices:
-            why = proof.findings[0].message if proof and proof.findings else "nobody has looked for it"
-            return unmet(f"{name} is not proven down: {why}")
+            why = proof.findings[0].message if proof and proof.findings else "it was not checked for signs of life"
+            return unmet(f"{name} is not confirmed down: {why}")
     return MET
 
 
@@ -88,9 +90,9 @@ def expects(facts: ClusterFacts, *, votes: int, names: Sequence[str]) -> Verdict
     for name in names:
         status = views.get(name)
         if status is None:
-            return unmet(f"corosync on {name} does not answer")
+            return unmet(f"corosync on {name} is not responding")
         if status.expected_votes != votes:
-            return unmet(f"{name} expects {status.expected_votes} votes")
+            return unmet(f"expected votes on {name} is {status.expected_votes}, not {votes}")
     return MET
 
 
@@ -106,9 +108,9 @@ def quorate(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
     for name in names:
         status = views.get(name)
         if status is None:
-            return unmet(f"it was not seen whether {name} has quorum")
+            return unmet(f"the quorum state of {name} is unknown")
         if not status.quorate:
-            return unmet(f"{name} has no quorum")
+            return unmet(f"{name} is not quorate")
     return MET
 
 
@@ -116,7 +118,7 @@ def all_back(facts: ClusterFacts) -> Verdict:
     """Is every node of the nodelist a member? Only then does the sum of the nodelist cost nobody quorum."""
     away = absent(facts)
     if away:
-        return unmet(f"{', '.join(away)} is still away: with the sum of the nodelist expected, quorum would be lost")
+        return unmet(f"restoring expected votes could cause a loss of quorum; still offline: {', '.join(away)}")
     return cluster_health.everyone_read(facts)
 
 

@@ -86,20 +86,20 @@ def _one_link(number: int, down: _Down, pairs: set[frozenset[str]]) -> Iterator[
     left = dict(down)
     names = sorted({name for pair in pairs for name in pair})
     if len(names) > 1 and set(left) == pairs and len(pairs) > 1:
-        evidence = [f"seen down by {', '.join(sorted({way.source for ways in left.values() for way in ways}))}"]
-        message = f"link {number} is down between all members"
+        evidence = [f"reported down by {', '.join(sorted({way.source for ways in left.values() for way in ways}))}"]
+        message = f"corosync link {number} is down between all nodes"
         yield _down(f"link{number}", message, evidence, left)
         return
     for name in names:
         mine = {pair for pair in pairs if name in pair}
         if len(mine) > 1 and mine <= set(left):
             lost = {pair: left.pop(pair) for pair in mine}
-            message = f"link {number} of {name} is down to all other members"
+            message = f"corosync link {number} is down between {name} and all other nodes"
             yield _down(f"{name}/link{number}", message, _summary(name, number, lost), lost)
     for pair in sorted(left, key=sorted):
         one, other = sorted(pair)
-        message = f"link {number} between {one} and {other} is down"
-        evidence = [f"{way.source} sees it down to {way.target}" for way in left[pair]]
+        message = f"corosync link {number} between {one} and {other} is down"
+        evidence = [f"{way.source} reports the link to {way.target} as down" for way in left[pair]]
         yield _down(f"{one}-{other}/link{number}", message, evidence, {pair: left[pair]})
 
 
@@ -116,8 +116,8 @@ def _summary(name: str, number: int, lost: _Down) -> list[str]:
     ways = [way for directions in lost.values() for way in directions]
     own = sorted(way.target for way in ways if way.source == name)
     others = sorted(way.source for way in ways if way.target == name)
-    lines = [f"{name} sees link {number} down to {', '.join(own)}"] if own else []
-    return lines + ([f"seen down by {', '.join(others)}"] if others else [])
+    lines = [f"{name} reports link {number} to {', '.join(own)} as down"] if own else []
+    return lines + ([f"reported down by {', '.join(others)}"] if others else [])
 
 
 def flaps(

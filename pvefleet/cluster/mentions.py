@@ -49,7 +49,7 @@ def advice(line: Mention, pve_name: str, other: str, *, dead: bool) -> str:
     change = _CHANGES.get((line.file, key))
     said = change(_id(line), _without(value, pve_name), other) if change else line.text
     force = " --force 1" if dead and change and line.file == JOBS else ""
-    return f"/etc/pve/{line.file}, {line.section or 'top'}: {said}{force}"
+    return f"/etc/pve/{line.file}, {line.section or 'top level'}: {said}{force}"
 
 
 def _id(line: Mention) -> str:
@@ -74,7 +74,8 @@ _CHANGES: Mapping[tuple[str, str], Callable[[str, str, str], str]] = {
     ("jobs.cfg", "node"): lambda name, _rest, other: f"pvesh set /cluster/backup/{name} --node {other}",
     (JOBS, "target"): lambda name, _rest, _other: f"pvesr delete {name}",
     (JOBS, "source"): lambda name, _rest, _other: (
-        f"goes on from where guest {name.partition('-')[0]} runs next; without it: pvesr delete {name}"
+        f"the job continues from the next node that runs guest {name.partition('-')[0]}; to delete the job: "
+        f"pvesr delete {name}"
     ),
     ("sdn/zones.cfg", "nodes"): lambda name, rest, _other: (
         f"pvesh set /cluster/sdn/zones/{name} --nodes {rest}" if rest else f"pvesh delete /cluster/sdn/zones/{name}"

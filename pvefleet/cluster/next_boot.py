@@ -17,8 +17,8 @@ def kernel_findings(facts: ClusterFacts) -> Iterator[Finding]:
     seen = {node.name: node.next_boot.value for node in facts.seen if node.next_boot and node.next_boot.value}
     waits = {name: boot for name, boot in seen.items() if age(boot.kernel) > age(boot.running)}
     for name, boot in waits.items():
-        evidence = [f"{boot.running} runs, and {boot.kernel} is installed"]
-        message = f"{name} has a newer kernel that waits for a reboot"
+        evidence = [f"running kernel {boot.running}, installed kernel {boot.kernel}"]
+        message = f"{name} needs a reboot to use its newly installed kernel"
         yield KERNEL_WAITS.finding(name, message, evidence, nodes=tuple(waits))
 
 
@@ -35,7 +35,7 @@ def watched(facts: ClusterFacts, *, node: str) -> Verdict:
     """Would we still be there to see the node come back?"""
     seen = next((one.next_boot for one in facts.seen if one.name == node), None)
     if seen is None or seen.value is None:
-        return unmet(f"it was not seen from where {node} is asked")
+        return unmet(f"could not determine whether this command runs on {node} or connects through it")
     if asked_from(facts, node):
-        return lost(f"this command runs on {node} and would go down with it: go on from another node or a workstation")
+        return lost(f"this command runs on {node} and would stop with it: continue from another node or a workstation")
     return MET

@@ -36,9 +36,10 @@ def node_findings(facts: ClusterFacts) -> Iterator[Finding]:
 def _pmxcfs(node: NodeFacts) -> Iterator[Finding]:
     state = node.pmxcfs
     if state.kind is ProblemKind.TIMED_OUT and not is_starved(node, state):
-        yield PMXCFS_HANGS.finding(node.name, f"pmxcfs on {node.name} does not answer", ["reading /etc/pve hangs"])
+        yield PMXCFS_HANGS.finding(node.name, f"pmxcfs on {node.name} is unresponsive", ["reading /etc/pve timed out"])
     elif state.value and not state.value.mounted:
-        yield PMXCFS_NOT_RUNNING.finding(node.name, f"pmxcfs does not run on {node.name}", ["/etc/pve is not mounted"])
+        message = f"pmxcfs is not running on {node.name}"
+        yield PMXCFS_NOT_RUNNING.finding(node.name, message, ["/etc/pve is not mounted"])
     elif state.value and not state.value.writable and node.quorum.value and node.quorum.value.quorate:
         yield PMXCFS_READ_ONLY.finding(node.name, f"/etc/pve on {node.name} is read-only although the node is quorate")
 
@@ -52,12 +53,12 @@ def _machine(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
     if abs(machine.clock_offset) - machine.clock_doubt > facts.clock_limit:
         yield CLOCK_OFF.finding(
             node.name,
-            f"the clock of {node.name} is {machine.clock_offset:+.1f} s off",
-            [f"measured over one round trip, give or take {machine.clock_doubt:.1f} s"],
+            f"the clock on {node.name} is off by {machine.clock_offset:+.1f} s",
+            [f"measured over one SSH round trip, accurate to within {machine.clock_doubt:.1f} s"],
         )
 
 
-_LOOK = "fab -H {subject} cluster.nodes"
+_CHECK_AGAIN = "Then check again: `pvefleet -H {subject} cluster.nodes`"
 
 
 def _called_otherwise(node: NodeFacts, host_name: str) -> Finding:
@@ -66,17 +67,17 @@ def _called_otherwise(node: NodeFacts, host_name: str) -> Finding:
     members = {one.name for one in file.conf.nodes} if file else set()
     match (own in members, node.pve_name in members):
         case (True, True):
-            fix = "Correct the address of {subject} in hosts.toml: it is that of {own}. Then: " + _LOOK
+            fix = "Correct the address of {subject} in hosts.toml, which is the address of {own}. " + _CHECK_AGAIN
         case (True, False):
-            fix = 'Set pve_name = "{own}" for {subject} in hosts.toml, or correct its address. Then: ' + _LOOK
+            fix = 'Set pve_name = "{own}" for {subject} in hosts.toml, or correct its address. ' + _CHECK_AGAIN
         case (False, True):
             fix = (
-                "A member keeps its name. If it has booted since it was renamed, reboot it afterwards. On {subject}: "
-                "hostnamectl set-hostname {name}"
+                "A cluster node cannot be renamed. If the node has booted with the new name, reboot it after this fix. "
+                "Restore the hostname on {subject}: `hostnamectl set-hostname {name}`"
             )
         case _:
             fix = ""
-    message = f"the machine behind {node.name} calls itself {host_name}"
+    message = f"the host at the address of {node.name} reports the hostname {host_name}"
     return ANOTHER_MACHINE.finding(node.name, message, fix=fix, own=own, name=node.pve_name)
 
 
@@ -115,12 +116,13 @@ def unanswered(
         if is_starved(node, seen):
             starved = True
         elif problem.kind is ProblemKind.NOT_UNDERSTOOD:
-            message = f"the output of {seen.source} on {node.name} was not understood"
+            message = f"the output of {seen.source} on {node.name} could not be parsed"
             yield OUTPUT_NOT_UNDERSTOOD.finding(node.name, message, [problem.message])
         elif problem.message == NOT_KEPT:
-            yield SOURCE_NOT_KEPT.finding("file", "the file does not hold all that this report reads", [seen.source])
+            message = "the saved file does not contain all the data that this report needs"
+            yield SOURCE_NOT_KEPT.finding("file", message, [seen.source])
         elif problem.kind is not ProblemKind.SKIPPED and seen.source not in explained:
-            yield SOURCE_SILENT.finding(node.name, f"{seen.source} on {node.name}: {problem.message}")
+            yield SOURCE_SILENT.finding(node.name, f"could not read {seen.source} on {node.name}: {problem.message}")
     if starved:
         yield from overload_findings(node)
 
@@ -138,8 +140,8 @@ def connection_findings(facts: ClusterFacts) -> Iterator[Finding]:
         others = [viewer for viewer in by if viewer not in told]
         if others:
             told.add(name)
-            message = f"pmxcfs on {name} is not connected to that on {', '.join(others)}"
-            evidence = [f"{viewer}: /etc/pve/.members has it offline" for viewer in others]
+            message = f"pmxcfs on {name} is disconnected from pmxcfs on {', '.join(others)}"
+            evidence = [f"{viewer}: /etc/pve/.members lists {name} as offline" for viewer in others]
             yield PMXCFS_APART.finding(name, message, evidence)
 
 

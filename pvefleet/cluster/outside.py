@@ -16,10 +16,10 @@ from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
 from pvefleet.facts.observation import ProblemKind
 
 HOW = {
-    Standing.ALONE: "is in no cluster",
-    Standing.HALF_JOINED: "was set up anew, or its join broke off",
+    Standing.ALONE: "is not in a cluster",
+    Standing.HALF_JOINED: "was reinstalled or did not finish joining the cluster",
     Standing.REMOVED: "was removed from the cluster",
-    Standing.FOREIGN: "is in another cluster",
+    Standing.FOREIGN: "belongs to another cluster",
 }
 """How a machine outside the cluster stands to it, in words."""
 

@@ -49,7 +49,7 @@ def overload_findings(node: NodeFacts) -> Iterator[Finding]:
         return
     evidence = [_describe(node.load), *(f"timed out: {source}" for source in unread)]
     if node.pmxcfs.kind is ProblemKind.TIMED_OUT:
-        evidence.insert(1, "not read: all sources that need /etc/pve")
+        evidence.insert(1, "skipped: all commands and files that need /etc/pve")
     yield NODE_OVERLOADED.finding(node.name, f"{node.name} is overloaded and could not be read completely", evidence)
 
 
@@ -66,7 +66,8 @@ def adjust_for_overload(facts: ClusterFacts, findings: Iterable[Finding]) -> Ite
         # The subject of JOBS_DIFFER is the cluster, and any overloaded node may be the one that lags.
         nodes = [name for name in overloaded if finding.code == JOBS_DIFFER or name == finding.subject]
         if nodes and finding.code in _ADVISE_A_RESTART:
-            yield replace(finding, fix=NODE_OVERLOADED.finding(nodes[0], finding.message).fix)
+            overload = NODE_OVERLOADED.finding(nodes[0], finding.message)
+            yield replace(finding, fix=overload.fix, commands=overload.commands)
         else:
             yield finding
 

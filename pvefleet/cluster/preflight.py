@@ -174,7 +174,7 @@ class PreflightReport(ClusterReport):
         suite: what the acceptance suite says; empty where it was not asked for.
     """
 
-    about = "a join"
+    about = "the join pre-checks"
 
     founder: str
     nodes: tuple[PreflightRow, ...]

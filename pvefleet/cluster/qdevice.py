@@ -73,30 +73,35 @@ def qdevice_findings(facts: ClusterFacts, members: Membership) -> Iterator[Findi
         yield QDEVICE_NOT_CONNECTED.finding(subject, message, evidence, server=host.rpartition(":")[0] or host)
     else:
         for name, one in apart.items():
-            message = f"the QDevice of {name} is not connected to {one.host}"
-            fix = "On {subject}: systemctl restart corosync-qdevice; journalctl -u corosync-qdevice -n 50"
+            message = f"corosync-qdevice on {name} is not connected to the QNetd server {one.host}"
+            fix = (
+                "Restart the service and check its log on {subject}: "
+                "`systemctl restart corosync-qdevice; journalctl -u corosync-qdevice -n 50`"
+            )
             yield QDEVICE_NOT_CONNECTED.finding(name, message, [f"state: {one.state}"], fix=fix)
     voting = (answers.keys() - apart.keys()).intersection(members.main.viewers if members.main else ())
     for node in asked:
         problem = node.qdevice.problem if node.qdevice else None
         if problem and problem.kind in _NO_DAEMON:
-            message = f"the QDevice daemon does not run on {node.name}"
+            message = f"corosync-qdevice is not running on {node.name}"
             # Without its tool the package is not there.
-            fix = "On {subject}: apt install corosync-qdevice" if problem.kind is ProblemKind.ABSENT else ""
+            missing = problem.kind is ProblemKind.ABSENT
+            fix = "Install the package on {subject}: `apt install corosync-qdevice`" if missing else ""
             yield QDEVICE_NOT_RUNNING.finding(node.name, message, [problem.message], fix=fix)
         elif node.name in voting and _is_voteless(node):
-            yield QDEVICE_WITHOUT_VOTE.finding(node.name, f"the QDevice is connected on {node.name}, but casts no vote")
+            message = f"the QDevice is connected on {node.name} but is not casting a vote"
+            yield QDEVICE_WITHOUT_VOTE.finding(node.name, message)
 
 
 def votes_everywhere(facts: ClusterFacts) -> Verdict:
     """Is the QDevice connected on every node, and are its votes cast?"""
     row = qdevice_row(facts, membership(facts))
     if row is None:
-        return unmet("there is no QDevice")
+        return unmet("no QDevice is configured")
     apart = [node.name for node in facts.nodes if node.name not in row.connected]
     if apart:
         return unmet(f"the QDevice is not connected on {', '.join(apart)}")
-    return MET if row.votes and row.votes_cast == row.votes else unmet("the QDevice casts no vote")
+    return MET if row.votes and row.votes_cast == row.votes else unmet("the QDevice is not casting a vote")
 
 
 def _is_voteless(node: NodeFacts) -> bool:

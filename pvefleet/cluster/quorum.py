@@ -54,15 +54,15 @@ def corosync_findings(facts: ClusterFacts) -> Iterator[Finding]:
         if in_no_cluster(node):
             # A host on its own is as well as a cluster.
             if len(facts.nodes) > 1:
-                yield NODE_WITHOUT_CLUSTER.finding(node.name, f"{node.name} is in no cluster")
+                yield NODE_WITHOUT_CLUSTER.finding(node.name, f"{node.name} is not in a cluster")
         elif problem.kind is not ProblemKind.NOT_UNDERSTOOD and _boots(node):
             yield _coming(node)
         elif is_starved(node, node.quorum):
             yield from overload_findings(node)
         elif problem.kind is ProblemKind.TIMED_OUT:
-            yield COROSYNC_SILENT.finding(node.name, f"corosync on {node.name} does not answer", [problem.message])
+            yield COROSYNC_SILENT.finding(node.name, f"corosync on {node.name} is unresponsive", [problem.message])
         elif problem.kind in (ProblemKind.FAILED, ProblemKind.ABSENT):
-            yield COROSYNC_NOT_RUNNING.finding(node.name, f"corosync does not run on {node.name}", [problem.message])
+            yield COROSYNC_NOT_RUNNING.finding(node.name, f"corosync is not running on {node.name}", [problem.message])
 
 
 def quorum_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
@@ -74,14 +74,14 @@ def quorum_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
         # Corosync takes no number below the votes that are present.
         status = _view(facts, membership.main)
         left = max(1, status.total_votes) if status else 1
-        yield QUORUM_LOST.finding(subject, "no node that was read has quorum", evidence, votes=left)
+        yield QUORUM_LOST.finding(subject, "no reachable node is quorate", evidence, votes=left)
     coming = _alone_since_boot(facts, parts)
     if any(part.quorate for part in parts):
         yield from map(_coming, coming)
     apart = [part for part in parts if not set(part.viewers) <= {node.name for node in coming}]
     if len({part.members for part in apart}) > 1:
         evidence = [_describe(part, membership) for part in apart]
-        yield CLUSTER_SPLIT.finding(subject, f"the cluster is split into {len(apart)} parts", evidence)
+        yield CLUSTER_SPLIT.finding(subject, f"the cluster is split into {len(apart)} partitions", evidence)
     yield from _rings(facts, membership, subject)
     yield from _expected(facts, membership, subject)
 
@@ -98,7 +98,7 @@ def _boots(node: NodeFacts) -> bool:
 
 def _coming(node: NodeFacts) -> Finding:
     since = node.machine.value.uptime if node.machine.value else 0
-    return JUST_BOOTED.finding(node.name, f"{node.name} has booted {since:.0f} s ago and is no member yet")
+    return JUST_BOOTED.finding(node.name, f"{node.name} booted {since:.0f} s ago and is not a cluster member yet")
 
 
 def _rings(facts: ClusterFacts, membership: Membership, subject: str) -> Iterator[Finding]:
@@ -106,8 +106,8 @@ def _rings(facts: ClusterFacts, membership: Membership, subject: str) -> Iterato
         views = [(node.name, node.quorum.value) for node in facts.seen if node.name in part.viewers]
         rings = [(name, view.ring_id) for name, view in views if view]
         if len({ring for _, ring in rings}) > 1:
-            evidence = [f"{name}: ring {ring}" for name, ring in rings]
-            message = "nodes that see the same members are in different rings"
+            evidence = [f"{name}: ring ID {ring}" for name, ring in rings]
+            message = "nodes with the same corosync membership report different ring IDs"
             yield DIFFERENT_RINGS.finding(subject, message, evidence, node=min(rings, key=_sequence)[0])
 
 
@@ -130,8 +130,8 @@ def _expected(facts: ClusterFacts, membership: Membership, subject: str) -> Iter
         status = _view(facts, part)
         differs = status is not None and status.expected_votes != configured
         if status and differs and not _runs_another(facts, part, record.conf.config_version):
-            message = f"{status.expected_votes} votes are expected, but the nodelist adds up to {configured}"
-            yield EXPECTED_VOTES_SET_BY_HAND.finding(subject, message, [f"seen by {', '.join(part.viewers)}"])
+            message = f"expected votes is {status.expected_votes}, but corosync.conf defines {configured} votes"
+            yield EXPECTED_VOTES_SET_BY_HAND.finding(subject, message, [f"reported by {', '.join(part.viewers)}"])
 
 
 def _runs_another(facts: ClusterFacts, part: Partition, version: int | None) -> bool:
@@ -146,5 +146,5 @@ def _view(facts: ClusterFacts, part: Partition | None) -> QuorumStatus | None:
 
 
 def _describe(part: Partition, membership: Membership) -> str:
-    members = ", ".join(membership.name_of(nodeid) for nodeid in sorted(part.members)) or "nobody"
-    return f"{'quorate' if part.quorate else 'without quorum'}: {members} (by the view of {', '.join(part.viewers)})"
+    members = ", ".join(membership.name_of(nodeid) for nodeid in sorted(part.members)) or "no members"
+    return f"{'quorate' if part.quorate else 'not quorate'}: {members} (reported by {', '.join(part.viewers)})"

@@ -87,11 +87,11 @@ def empty(facts: ClusterFacts, *, node: str, pve_name: str) -> Verdict:
     """Has the node no guest, neither by its directory nor by what runs there?"""
     owned = guests_of(facts, pve_name)
     if owned:
-        return unmet(f"{node} has guests: {', '.join(str(vmid) for vmid, _ in owned)}")
+        return unmet(f"{node} still owns guests: {', '.join(str(vmid) for vmid, _ in owned)}")
     seen = next((one for one in facts.nodes if one.name == node), None)
     running = seen.guest_processes.value if seen and seen.guest_processes else None
     found = sorted(running.vms | running.containers) if running else []
-    return unmet(f"on {node} there still run: {', '.join(map(str, found))}") if found else MET
+    return unmet(f"guests are still running on {node}: {', '.join(map(str, found))}") if found else MET
 
 
 def out(facts: ClusterFacts, *, names: Collection[str]) -> Verdict:
@@ -105,7 +105,7 @@ def off_or_out(facts: ClusterFacts, *, node: str) -> Verdict:
     """Is the node proven down? Once it has left the nodelist nobody looks for it any more."""
     verdict = out(facts, names=(node,)) if listed(facts, node) else MET
     answers = any(one.name == node and one.read for one in facts.nodes)
-    return unmet(f"{node} still runs") if answers and not verdict.met else verdict
+    return unmet(f"{node} is still running") if answers and not verdict.met else verdict
 
 
 def unlisted(facts: ClusterFacts, *, pve_name: str, staying: Collection[str]) -> Verdict:
@@ -113,9 +113,9 @@ def unlisted(facts: ClusterFacts, *, pve_name: str, staying: Collection[str]) ->
     for node in among(facts, staying).nodes:
         file = node.conf_running_file.value
         if file is None:
-            return unmet(f"{node.conf_running_file.source} on {node.name} was not read")
+            return unmet(f"{node.conf_running_file.source} on {node.name} could not be read")
         if pve_name in {entry.name for entry in file.conf.nodes}:
-            return unmet(f"{node.name} still lists {pve_name}")
+            return unmet(f"corosync.conf on {node.name} still lists {pve_name}")
     return MET
 
 
@@ -147,7 +147,7 @@ def whole_cluster(facts: ClusterFacts, *, names: Collection[str]) -> Verdict:
     """Are these nodes the whole cluster, all of them members and well?"""
     others = [peer.name for peer in membership(facts).peers if peer.name not in names]
     if others:
-        return unmet(f"Proxmox VE wants the whole nodelist online for that, and {others[0]} is away")
+        return unmet(f"Proxmox VE requires all nodes to be online for this step, but {others[0]} is offline")
     return cluster_health.members_whole(among(facts, names))
 
 
@@ -156,9 +156,9 @@ def no_device(facts: ClusterFacts, *, staying: Collection[str]) -> Verdict:
     for node in among(facts, staying).nodes:
         file = node.conf_running_file.value
         if file is None:
-            return unmet(f"{node.conf_running_file.source} on {node.name} was not read")
+            return unmet(f"{node.conf_running_file.source} on {node.name} could not be read")
         if file.conf.qdevice is not None:
-            return unmet(f"{node.name} still has the QDevice")
+            return unmet(f"corosync.conf on {node.name} still contains the QDevice")
     return MET
 
 
@@ -166,8 +166,8 @@ def tidy(facts: ClusterFacts, *, pve_name: str, staying: Collection[str]) -> Ver
     """Is nothing left of the node in /etc/pve but a directory with guests in it?"""
     seen = [node.mentions.value for node in among(facts, staying).nodes if node.mentions and node.mentions.value]
     if not seen:
-        return unmet("nobody says what names the node")
+        return unmet(f"could not search /etc/pve for references to {pve_name} on any remaining node")
     if pve_name in seen[0].folders and not guests_of(facts, pve_name):
-        return unmet(f"/etc/pve/nodes/{pve_name} is still there")
+        return unmet(f"/etc/pve/nodes/{pve_name} still exists")
     left = [line.file for line in mentions(facts, pve_name, staying) if is_key(line, pve_name)]
-    return unmet(f"/etc/pve/{left[0]} still names {pve_name}") if left else MET
+    return unmet(f"/etc/pve/{left[0]} still has an entry for {pve_name}") if left else MET

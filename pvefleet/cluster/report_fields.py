@@ -63,7 +63,7 @@ def common(
 def _not_recorded(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding if the report reads sections that the replayed recording does not contain."""
     if facts.not_recorded:
-        message = "the recording does not contain all the facts that this report reads"
+        message = "the recording does not contain all the data that this report needs"
         yield SOURCE_NOT_KEPT.finding("file", message, [f"sections not recorded: {', '.join(facts.not_recorded)}"])
 
 

@@ -27,7 +27,7 @@ def host_key_findings(node: NodeFacts) -> Iterator[Finding]:
     if node.host_key_known is not None and node.host_key_known.value is False:
         file = f"/etc/pve/nodes/{node.pve_name}/ssh_known_hosts"
         yield PEERS_KNOW_OLD_HOST_KEY.finding(
-            node.name, f"the others know {node.name} by another host key than it has", [file]
+            node.name, f"the SSH host key that the cluster has stored for {node.name} is outdated", [file]
         )
 
 

@@ -153,7 +153,7 @@ def whole(section: Section, key: str) -> int | None:
     if setting is None:
         return None
     if not _WHOLE.fullmatch(setting.value):
-        raise ParseError(NAME, f"{key} is not a whole number", setting.raw or setting.value, setting.line)
+        raise ParseError(NAME, f"{key} is not an integer", setting.raw or setting.value, setting.line)
     return int(setting.value)
 
 
@@ -215,9 +215,9 @@ def links_follow(facts: ClusterFacts) -> Verdict:
         conf, cmap = node.conf_running_file.value, node.cmap.value
         works = running(cmap) if cmap else None
         if conf is None or works is None:
-            return unmet(f"it was not seen with which link timers {node.name} works")
+            return unmet(f"the knet link timers that corosync uses on {node.name} could not be read")
         if works.links != configured(conf.conf, works.nodes).links:
-            return unmet(f"{node.name} works with link timers from before its last reload")
+            return unmet(f"corosync on {node.name} still uses the knet link timers from before its last reload")
     return MET
 
 

@@ -9,6 +9,7 @@ from typing import Any
 from pvefleet.cluster.node_health import unanswered
 from pvefleet.core.errors import SourceUnread
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen, observations_at, observations_in
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD
@@ -38,7 +39,8 @@ def require_read(facts: ClusterFacts, *paths: str) -> None:
     """Raise SourceUnread if a source at one of these attribute paths of :class:`NodeFacts` timed out."""
     for path in paths:
         if unread := _unread(facts, path):
-            raise SourceUnread(f"the report depends on {_describe(unread)}", hint="fab cluster.check")
+            hint = f"find the cause of the timeout: {PROGRAM} cluster.check"
+            raise SourceUnread(f"the report depends on {_describe(unread)}", hint=hint)
 
 
 def plan_findings(

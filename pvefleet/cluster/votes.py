@@ -14,6 +14,7 @@ from pvefleet.cluster.ha_view import ha_view
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
+from pvefleet.core.words import count
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.totem import (
     DIFFERENT_MEMBERS_SEEN,
@@ -68,15 +69,15 @@ class ExpectedRange:
     def explained(self) -> tuple[str, ...]:
         """Return the range in sentences for the operator."""
         lines = [
-            f"{self.lowest} votes are present: corosync takes nothing lower",
-            f"with {self.highest + 1} expected, {(self.highest + 1) // 2 + 1} votes would be needed, "
-            f"more than the {self.lowest} that are present",
-            "expected votes last until the next reload or restart of corosync: each change of corosync.conf sets them"
-            " back to the sum of the nodelist",
-            "a node that returns raises them to the votes that are then present, no further",
+            f"votes present: {self.lowest}; corosync rejects a lower value for expected votes",
+            f"with expected votes set to {self.highest + 1}, quorum would need {(self.highest + 1) // 2 + 1} votes, "
+            f"more than the {self.lowest} present",
+            "the setting lasts until corosync reloads or restarts: any change to corosync.conf resets expected votes"
+            " to the sum of the nodelist",
+            "when a node rejoins, expected votes rises only to the number of votes then present",
         ]
         if self.configured is not None:
-            lines.append(f"the nodelist and the QDevice have {self.configured} votes")
+            lines.append(f"total votes configured for the nodes and any QDevice: {self.configured}")
         return tuple(lines)
 
 
@@ -100,14 +101,15 @@ def votes_left(status: QuorumStatus, nodeid: int, *, tie_breaker: int | None = N
     staying = [member.nodeid for member in status.members if member.nodeid != nodeid]
     tie = _TIE_BREAKER in status.flags and tie_breaker == _LOWEST_WINS and 2 * left == status.expected_votes
     if not status.quorate:
-        quorate, why = False, "there is no quorum now"
+        quorate, why = False, "already not quorate"
     elif left >= status.quorum:
         # Of the two nodes one alone suffices: votequorum has set what is needed to 1 by itself.
-        quorate, why = True, "of two nodes one is enough" if _TWO_NODE in status.flags and status.quorum == 1 else ""
+        two_node = _TWO_NODE in status.flags and status.quorum == 1
+        quorate, why = True, "one vote is enough in two_node mode" if two_node else ""
     elif tie and staying and min(staying) < nodeid:
-        quorate, why = True, "a tie, and the lowest node id stays"
+        quorate, why = True, "the votes are tied, and auto_tie_breaker favors the remaining lowest node ID"
     else:
-        quorate, why = False, f"{left} votes, {status.quorum} needed"
+        quorate, why = False, f"{count(left, 'vote')} would remain, quorum needs {status.quorum}"
     return VotesLeft(status.total_votes, leaving, left, quorate, why)
 
 
@@ -116,31 +118,32 @@ def stop_findings(facts: ClusterFacts, node: str) -> Iterator[Finding]:
     members = membership(facts)
     peer = members.by_name(node)
     if peer is None:
-        yield VOTES_NOT_SEEN.finding(node, f"{node} is not in the nodelist of any configuration that was read")
+        yield VOTES_NOT_SEEN.finding(node, f"{node} is not in the nodelist of any corosync.conf that could be read")
         return
     unseen = [one.name for one in facts.nodes if one.name != node and one.quorum.value is None]
     unseen += [one.name for one in members.peers if not one.listed]
     for name in unseen:
-        yield VOTES_NOT_SEEN.finding(name, f"it was not seen how many votes {name} counts")
+        yield VOTES_NOT_SEEN.finding(name, f"the quorum status (vote count) of {name} could not be read")
     views = [(one, one.quorum.value) for one in facts.seen if one.quorum.value is not None]
     if len({frozenset(member.nodeid for member in status.members) for _, status in views}) > 1:
         parts = [
             f"{', '.join(part.viewers)}: {', '.join(members.name_of(one) for one in sorted(part.members))}"
             for part in members.partitions
         ]
-        yield DIFFERENT_MEMBERS_SEEN.finding(node, "the nodes do not see the same members", parts)
+        yield DIFFERENT_MEMBERS_SEEN.finding(node, "the nodes report different corosync memberships", parts)
         return
     lost: list[str] = []
     for seen, status in views:
         unknown = _unknown_flags(status)
         if unknown:
-            yield UNKNOWN_VOTING_RULES.finding(seen.name, f"votequorum on {seen.name} runs with {', '.join(unknown)}")
+            message = f"votequorum on {seen.name} uses unsupported flags: {', '.join(unknown)}"
+            yield UNKNOWN_VOTING_RULES.finding(seen.name, message)
         elif seen.name != node:
             after = votes_left(status, peer.nodeid, tie_breaker=_tie_breaker(seen))
             if not after.quorate:
                 lost.append(f"{seen.name}: {after.why}")
     if lost:
-        yield QUORUM_WOULD_BE_LOST.finding(node, f"without {node} quorum would be lost", lost)
+        yield QUORUM_WOULD_BE_LOST.finding(node, f"the cluster would lose quorum without {node}", lost)
     yield from _waits_for_all(members, node, views)
 
 
@@ -151,8 +154,8 @@ def _waits_for_all(
     present = {member.nodeid for _, status in views for member in status.members}
     away = [peer.name for peer in members.peers if peer.nodeid not in present]
     if waiting and away:
-        message = f"{node} would have no quorum after its start: wait_for_all, and {', '.join(away)} is away"
-        yield WOULD_WAIT_FOR_ALL.finding(node, message, [f"wait_for_all on {', '.join(waiting)}"])
+        message = f"{node} would not regain quorum after a restart: wait_for_all requires offline {', '.join(away)}"
+        yield WOULD_WAIT_FOR_ALL.finding(node, message, [f"wait_for_all is enabled on {', '.join(waiting)}"])
 
 
 def _tie_breaker(node: NodeFacts) -> int | None:
@@ -174,11 +177,11 @@ def expected_findings(status: QuorumStatus, wanted: int, subject: str) -> Iterat
     """Yield why ``pvecm expected`` *wanted* would be refused, or be of no use, on the node of that *status*."""
     valid = expected_range(status)
     if not valid.lowest <= wanted <= valid.highest:
-        message = f"{wanted} cannot be expected here, only {valid.lowest} to {valid.highest}"
+        message = f"cannot set expected votes to {wanted}: the valid range is {valid.lowest} to {valid.highest}"
         yield EXPECTED_VOTES_OUT_OF_RANGE.finding(subject, message, valid.explained(), votes=valid.lowest)
     unknown = _unknown_flags(status)
     if unknown:
-        yield UNKNOWN_VOTING_RULES.finding(subject, f"votequorum runs with {', '.join(unknown)}")
+        yield UNKNOWN_VOTING_RULES.finding(subject, f"votequorum uses unsupported flags: {', '.join(unknown)}")
 
 
 def least_risk_first(facts: ClusterFacts, nodes: Sequence[str] = ()) -> tuple[str, ...]:
