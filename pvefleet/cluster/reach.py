@@ -50,7 +50,7 @@ def unread_nodes(facts: ClusterFacts, membership: Membership) -> Iterator[Findin
 def _unread(facts: ClusterFacts, node: NodeFacts, error: NodeError, membership: Membership) -> Finding:
     seen_by = membership.seen_by(node.name)
     evidence = [error.message]
-    if isinstance(error, Unreachable) and error.tried and "tried" not in error.message:
+    if isinstance(error, Unreachable) and error.tried and not _lists_addresses(error):
         evidence.append("tried " + ", ".join(error.tried))
     if seen_by:
         evidence.append("a member for " + ", ".join(seen_by))
@@ -75,6 +75,14 @@ def _unread(facts: ClusterFacts, node: NodeFacts, error: NodeError, membership: 
         fix = "" if guests and any(part.quorate for part in membership.partitions) else _LOOK_AT_IT
         return NODE_DOWN.finding(node.name, message, evidence, fix=fix)
     return NODE_UNKNOWN.finding(node.name, f"{node.name} cannot be asked, and no other node could tell", evidence)
+
+
+def _lists_addresses(error: Unreachable) -> bool:
+    """Return whether the error's message lists the addresses that were tried.
+
+    It does if there were several, unless the reason is the same at every address.
+    """
+    return len(set(error.tried)) > 1 and error.reason not in _BY_REASON
 
 
 def answers(error: Unreachable) -> bool:

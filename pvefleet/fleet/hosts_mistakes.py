@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from pvefleet.fleet.hosts_meanings import Meant, meanings
-from pvefleet.fleet.hosts_schema import KNOWN, SchemaError
+from pvefleet.fleet.hosts_schema import SchemaError, similar
 from pvefleet.fleet.toml_file import toml_text
 from pvefleet.fleet.toml_lines import MOST, Keys, Statement, at, key_text, statements, value_text
 
@@ -38,8 +38,10 @@ def explained(path: Path, problem: SchemaError, build: Build) -> tuple[str, str]
         places.append(key_text(problem.keys))
     hint = problem.hint
     if not problem.other and len(text) < MOST and (right := _right(text, lines, problem, build)):
-        # What else may stand there is of no use any more.
-        hint = right if not hint or hint.startswith(KNOWN) else f"{hint}{' ' if hint.endswith('?') else '; '}{right}"
+        if problem.known:
+            # The corrected line makes the list of valid keys unnecessary.
+            hint = similar(problem.keys[-1], problem.known)
+        hint = f"{hint}{' ' if hint.endswith('?') else '; '}{right}" if hint else right
     return f"{': '.join(places)}: {problem.reason}", hint
 
 

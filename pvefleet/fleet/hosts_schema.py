@@ -131,7 +131,6 @@ def similar(name: str, candidates: Iterable[str]) -> str:
     return f"did you mean {close[0]}?" if close else ""
 
 
-KNOWN = "known keys: "
 _TOML_TYPES = {
     str: "text",
     bool: "true or false",
@@ -164,7 +163,7 @@ def _table(kind: type[Any], value: object, keys: Keys, **stated: object) -> Any:
 def _refuse_unknown(table: dict[str, Any], known: Iterable[str], keys: Keys) -> None:
     if others := table.keys() - set(known):
         extra = min(others)
-        hint = similar(extra, known) or f"{KNOWN}{', '.join(known)}"
+        hint = similar(extra, known) or f"known keys: {', '.join(known)}"
         raise SchemaError((*keys, extra), "unknown key", hint, known=known)
 
 
