@@ -25,16 +25,19 @@ from pvefleet.findings.node import (
 )
 
 _BY_REASON = {
-    UnreachableReason.HOST_KEY_CHANGED: (HOST_KEY_CHANGED, "the host key of {name} is not the one that was trusted"),
-    UnreachableReason.HOST_KEY_UNKNOWN: (HOST_KEY_UNTRUSTED, "the host key of {name} is not trusted yet"),
-    UnreachableReason.AUTH_REJECTED: (LOGIN_REFUSED, "{name} refuses our key"),
-    UnreachableReason.AUTH_TIMEOUT: (LOGIN_HANGS, "a login on {name} does not end"),
-    UnreachableReason.KEY_FILE: (KEY_FILE_UNUSABLE, "the private key for {name} cannot be used"),
-    UnreachableReason.NOT_ROOT: (LOGIN_NOT_ROOT, "the login on {name} is not root's"),
-    UnreachableReason.GATEWAY: (GATEWAY_FAILED, "the gateway in front of {name} failed"),
+    UnreachableReason.HOST_KEY_CHANGED: (HOST_KEY_CHANGED, "the SSH host key of {name} differs from the trusted key"),
+    UnreachableReason.HOST_KEY_UNKNOWN: (HOST_KEY_UNTRUSTED, "the SSH host key of {name} is not trusted yet"),
+    UnreachableReason.AUTH_REJECTED: (LOGIN_REFUSED, "{name} rejected the SSH key"),
+    UnreachableReason.AUTH_TIMEOUT: (LOGIN_HANGS, "SSH authentication on {name} timed out"),
+    UnreachableReason.KEY_FILE: (KEY_FILE_UNUSABLE, "the SSH private key for {name} cannot be used"),
+    UnreachableReason.NOT_ROOT: (LOGIN_NOT_ROOT, "the login user on {name} does not have root privileges"),
+    UnreachableReason.GATEWAY: (GATEWAY_FAILED, "the connection to the SSH gateway of {name} failed"),
 }
 
-_LOOK_AT_IT = "Look at the machine: console, BMC, power. Is it proven to be down? fab node.evidence {subject}"
+_CHECK_THE_NODE = (
+    "Check the console, BMC and power supply of {subject}. Then confirm that the node is down: "
+    "`pvefleet node.evidence {subject}`"
+)
 
 ACCEPTED = frozenset({UnreachableReason.REFUSED, UnreachableReason.NO_BANNER, UnreachableReason.CLOSED})
 """A kernel answered; behind a forwarder, only the forwarder did."""
@@ -51,30 +54,32 @@ def _unread(facts: ClusterFacts, node: NodeFacts, error: NodeError, membership: 
     seen_by = membership.seen_by(node.name)
     evidence = [error.message]
     if isinstance(error, Unreachable) and error.tried and not _lists_addresses(error):
-        evidence.append("tried " + ", ".join(error.tried))
+        evidence.append("addresses tried: " + ", ".join(error.tried))
     if seen_by:
-        evidence.append("a member for " + ", ".join(seen_by))
+        evidence.append("in the corosync membership of " + ", ".join(seen_by))
     elif membership.partitions:
-        evidence.append("no member for " + ", ".join(name for part in membership.partitions for name in part.viewers))
+        viewers = ", ".join(name for part in membership.partitions for name in part.viewers)
+        evidence.append(f"not in the corosync membership of {viewers}")
     guests = _guests(facts, node)
     evidence += guests
     if not isinstance(error, Unreachable):
-        return ANSWER_BROKE_OFF.finding(node.name, f"the answer of {node.name} did not arrive whole", evidence)
+        return ANSWER_BROKE_OFF.finding(node.name, f"the response from {node.name} was incomplete", evidence)
     if error.reason in _BY_REASON:
         code, message = _BY_REASON[error.reason]
         return code.finding(node.name, message.format(name=node.name), evidence)
     if seen_by:
-        message = f"{node.name} cannot be asked from here, but is a member for its peers"
+        message = f"{node.name} is unreachable over SSH, but other nodes see it as a corosync member"
         return NODE_SEEN_BY_PEERS_ONLY.finding(node.name, message, evidence, peer=seen_by[0], name=node.pve_name)
     if membership.partitions and answers(error):
-        message = f"{node.name} answers, but not its sshd, and no peer sees it"
+        message = f"{node.name} responds on the network, but SSH fails and no other node sees it as a corosync member"
         return NO_MEMBER_BUT_ANSWERS.finding(node.name, message, evidence)
     if membership.partitions:
-        message = f"{node.name} is down: no answer, and no peer sees it"
+        message = f"{node.name} appears to be down: unreachable over SSH and offline in corosync"
         # Without quorum no guest can be started: that comes first, and is a finding of its own.
-        fix = "" if guests and any(part.quorate for part in membership.partitions) else _LOOK_AT_IT
+        fix = "" if guests and any(part.quorate for part in membership.partitions) else _CHECK_THE_NODE
         return NODE_DOWN.finding(node.name, message, evidence, fix=fix)
-    return NODE_UNKNOWN.finding(node.name, f"{node.name} cannot be asked, and no other node could tell", evidence)
+    message = f"the state of {node.name} is unknown: it is unreachable, and no node reported the corosync membership"
+    return NODE_UNKNOWN.finding(node.name, message, evidence)
 
 
 def _lists_addresses(error: Unreachable) -> bool:
@@ -99,5 +104,5 @@ def _guests(facts: ClusterFacts, node: NodeFacts) -> list[str]:
         owned = other.guests_owned.value
         if owned is not None:
             mine = [f"{guest.vmid} ({guest.type})" for guest in owned.guests if guest.node == node.pve_name]
-            return ["its guests: " + ", ".join(mine)] if mine else []
+            return [f"guests on {node.name}: {', '.join(mine)}"] if mine else []
     return []

@@ -82,5 +82,7 @@ def close_all(nodes: Iterable[Node]) -> None:
 
 def printed_too_much(node: str, program: str) -> OutcomeUnknown:
     """Return the error of a command that was broken off because it printed without end."""
-    text = f"{program} on {node} printed more than {MOST_PRINTED >> 20} MB and was broken off"
-    return OutcomeUnknown(node, text, hint="let the node choose what to print: head, tail, grep")
+    text = f"{program} on {node} printed more than {MOST_PRINTED >> 20} MB and was aborted"
+    return OutcomeUnknown(
+        node, text, hint="limit the command's output on the node, for example with head, tail or grep"
+    )

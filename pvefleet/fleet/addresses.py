@@ -33,7 +33,7 @@ def check_host(text: str) -> None:
     if is_ip(text):
         return
     if "@" in text:
-        raise ValueError("a user name does not belong into an address, it has a key of its own: user")
+        raise ValueError("an address must not contain a user name; set the user with the separate key 'user'")
     labels = text.removesuffix(".").split(".")
     if len(text) > 253 or not all(_LABEL.match(label) for label in labels) or labels[-1].isdigit():
         raise ValueError(f"{text!r} is neither an IP address nor a host name")

@@ -8,6 +8,7 @@ from pvefleet.core.bmc import BmcError, Power, PowerReading
 from pvefleet.core.errors import OutcomeUnknown, TimedOut, Unreachable
 from pvefleet.core.inventory import BmcEntry
 from pvefleet.core.node import CommandResult
+from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.local import LocalNode
 
 _SECONDS = 12.0
@@ -37,10 +38,10 @@ class IpmitoolBmc:
         try:
             said = self._run("status").text.strip()
         except TimedOut as error:
-            raise BmcError(self.node, f"the BMC of {self.node} ({self.where}) does not answer") from error
+            raise BmcError(self.node, f"the BMC of {self.node} ({self.where}) did not respond") from error
         power = _STATES.get(said, Power.UNKNOWN)
-        line = said.splitlines()[0][:200] if said else "ipmitool said nothing"
-        return PowerReading(self._clock(), power, f"{line} by {self.where}")
+        line = said.splitlines()[0][:200] if said else "no output"
+        return PowerReading(self._clock(), power, f"{line} ({self.where})")
 
     def off(self) -> None:
         """Run ``chassis power off``; see :meth:`pvefleet.core.bmc.Bmc.off`."""
@@ -54,8 +55,9 @@ class IpmitoolBmc:
         try:
             self._run(action)
         except TimedOut as error:
-            message = f"the BMC of {self.node} took the order and did not answer in time"
-            raise OutcomeUnknown(self.node, message, hint="read its status") from error
+            message = f"the power command to the BMC of {self.node} timed out; it may or may not have taken effect"
+            hint = f"check the power state: {PROGRAM} node.power {self.node} status"
+            raise OutcomeUnknown(self.node, message, hint=hint) from error
 
     def _run(self, action: str) -> CommandResult:
         place = ("-H", self._entry.endpoint.host, "-p", str(self._entry.endpoint.port), "-U", self._entry.user)
@@ -64,14 +66,14 @@ class IpmitoolBmc:
             self._secret = self._password()
         environment = {"PATH": self._path, "LC_ALL": "C.UTF-8", "HOME": "/", "IPMI_PASSWORD": self._secret}
         try:
-            result = LocalNode("this machine", environment).run(argv, timeout=_SECONDS)
+            result = LocalNode("this workstation", environment).run(argv, timeout=_SECONDS)
         except Unreachable as error:
-            raise BmcError(self.node, f"ipmitool cannot be started: {error.message}") from error
+            raise BmcError(self.node, f"cannot start ipmitool: {error.message}") from error
         if result.exit == 0:
             return result
         if result.exit == _NOT_FOUND:
-            hint = "install it (apt install ipmitool), or speak Redfish: docs/hosts.md"
-            raise BmcError(self.node, "ipmitool is not installed on this machine", hint=hint)
+            hint = 'install it (apt install ipmitool), or set type = "redfish" for this BMC in hosts.toml'
+            raise BmcError(self.node, "ipmitool is not installed on this workstation", hint=hint)
         said = (result.error_text + result.text).replace(self._secret or "\0", "***").strip().splitlines()
-        why = said[0][:200] if said else f"ipmitool exited {result.exit}"
-        raise BmcError(self.node, f"the BMC of {self.node} ({self.where}) did not do it: {why}")
+        why = said[0][:200] if said else f"ipmitool exited with code {result.exit}"
+        raise BmcError(self.node, f"chassis power {action} failed on the BMC of {self.node} ({self.where}): {why}")

@@ -21,6 +21,7 @@ from urllib.parse import urljoin, urlsplit
 from pvefleet.core.bmc import BmcError, BmcMachine, Power, PowerReading
 from pvefleet.core.errors import OutcomeUnknown
 from pvefleet.core.inventory import BmcEntry
+from pvefleet.core.program import PROGRAM
 
 _SECONDS = 8.0
 """For one request, from the first packet to the last byte; a BMC is a slow little computer."""
@@ -67,33 +68,33 @@ class RedfishBmc:
             serial=_text(system, "SerialNumber"),
             uuid=_text(system, "UUID"),
         )
-        return PowerReading(self._clock(), power, f"PowerState {json.dumps(state)} by {self.where}", machine)
+        return PowerReading(self._clock(), power, f"PowerState {json.dumps(state)} ({self.where})", machine)
 
     def off(self) -> None:
         """Order ``ForceOff``; see :meth:`pvefleet.core.bmc.Bmc.off`."""
-        self._reset(("ForceOff",), "cannot cut the power")
+        self._reset(("ForceOff",), "does not support a forced power-off")
 
     def on(self) -> None:
         """Order ``On``; see :meth:`pvefleet.core.bmc.Bmc.on`. Some controllers offer ``ForceOn`` alone."""
-        self._reset(("On", "ForceOn"), "cannot switch it on")
+        self._reset(("On", "ForceOn"), "does not support powering on")
 
     def _reset(self, words: Sequence[str], problem: str) -> None:
         """Order the first of *words* that the controller offers."""
         action = _table(_table(self._system(), "Actions"), _RESET)
         target = action.get("target")
         if not isinstance(target, str) or not target.startswith("/"):
-            raise self._problem("offers no reset of the system")
+            raise self._problem("does not provide the Redfish action ComputerSystem.Reset")
         allowed = action.get("ResetType@Redfish.AllowableValues")
         word = next((one for one in words if not isinstance(allowed, list) or one in allowed), "")
         if not word:
-            raise self._problem(f"{problem}; it offers {', '.join(map(str, allowed or ()))}")
+            raise self._problem(f"{problem}; supported reset types: {', '.join(map(str, allowed or ()))}")
         self._ask("POST", target, {"ResetType": word})
 
     def _system(self) -> Mapping[str, Any]:
         if not self._path:
             systems = _text(_table(self._ask("GET", "/redfish/v1/"), "Systems"), _ID)
             if not systems.startswith("/"):
-                raise self._problem("has no systems")
+                raise self._problem("does not list any Redfish systems")
             members = self._ask("GET", systems).get("Members")
             self._path = self._chosen([_text(one, _ID) for one in members or () if isinstance(one, dict)])
         return self._ask("GET", self._path)
@@ -107,8 +108,10 @@ class RedfishBmc:
         if not wanted and len(by_id) == 1:
             return next(iter(by_id.values()))
         known = ", ".join(by_id) or "none"
-        hint = "name the right one in hosts.toml: system = ..."
-        what = f"has no system {wanted} (it has: {known})" if wanted else f"has {len(by_id)} systems ({known}), not one"
+        hint = 'set the ID of the node\'s Redfish system in its bmc table in hosts.toml: system = "ID"'
+        what = f"has no system {wanted} (available: {known})"
+        if not wanted:
+            what = f"manages {len(by_id)} systems ({known}), but exactly one was expected"
         raise self._problem(what, hint)
 
     def _ask(self, method: str, path: str, body: Mapping[str, str] | None = None) -> Mapping[str, Any]:
@@ -118,7 +121,7 @@ class RedfishBmc:
             if not location or status not in _REDIRECTS[method]:
                 return self._understood(status, content, path)
             path = self._followed(path, location)
-        raise self._problem(f"sends us on and on, at last to {path}")
+        raise self._problem(f"sent too many HTTP redirects, the last one to {path}")
 
     def _followed(self, path: str, location: str) -> str:
         """Return the path that a request is sent on to: on the same controller, or it is not followed."""
@@ -130,8 +133,8 @@ class RedfishBmc:
         except ValueError:
             there = ("", None, 0)
         if there != ("https", endpoint.host.lower(), endpoint.port) or to.username is not None:
-            hint = "is that its address? hosts.toml has another one"
-            raise self._problem(f"sends us on to {location[:200]}, which is not followed", hint)
+            hint = "if that is the correct address of the BMC, set it in hosts.toml"
+            raise self._problem(f"redirects to another address, which was not followed: {location[:200]}", hint)
         return f"{to.path}?{to.query}" if to.query else to.path or "/"
 
     def _request(self, method: str, path: str, body: Mapping[str, str] | None) -> tuple[int, bytes, str]:
@@ -142,7 +145,9 @@ class RedfishBmc:
         try:
             connection = _PinnedConnection(self._entry, self._seconds)
         except OSError as error:
-            raise self._problem(f"cannot be trusted: {self._entry.cafile}: {_why(error)}") from error
+            raise self._problem(
+                f"cannot be verified: cannot load CA file {self._entry.cafile}: {_why(error)}"
+            ) from error
         headers = {"Accept": "application/json", "Authorization": self._login, "Connection": "close"}
         if body is not None:
             headers["Content-Type"] = "application/json"
@@ -150,32 +155,37 @@ class RedfishBmc:
             try:
                 connection.connect()
             except ssl.SSLCertVerificationError as error:
-                hint = "compare its certificate on its console, then set fingerprint or cafile in hosts.toml"
-                raise self._problem(f"is not the one it should be: {_distrust(error)}", hint) from error
+                hint = "verify the certificate on the BMC's console, then set fingerprint or cafile in hosts.toml"
+                raise self._problem(f"failed TLS certificate verification: {_distrust(error)}", hint) from error
             except (OSError, http.client.HTTPException) as error:
-                raise self._problem(f"does not answer: {connection.why(error)}") from error
+                raise self._problem(f"did not respond: {connection.why(error)}") from error
             try:
                 connection.request(method, path, body=None if body is None else json.dumps(body), headers=headers)
                 response = connection.getresponse()
                 return response.status, response.read(_MOST), response.getheader("Location", "")
             except (OSError, http.client.HTTPException) as error:
                 if method != "GET":
-                    message = f"the BMC of {self.node} took the order and did not answer: {connection.why(error)}"
-                    raise OutcomeUnknown(self.node, message, hint="read its status") from error
-                raise self._problem(f"does not answer: {connection.why(error)}") from error
+                    message = (
+                        f"the BMC of {self.node} did not confirm the power command ({connection.why(error)}); "
+                        "it may or may not have taken effect"
+                    )
+                    hint = f"check the power state: {PROGRAM} node.power {self.node} status"
+                    raise OutcomeUnknown(self.node, message, hint=hint) from error
+                raise self._problem(f"did not respond: {connection.why(error)}") from error
 
     def _understood(self, status: int, content: bytes, path: str) -> Mapping[str, Any]:
         if status in (401, 403):
-            raise self._problem("refuses our login", "user and password in hosts.toml; what may that user do?")
+            hint = "check the BMC user and password in hosts.toml, and the user's privileges on the BMC"
+            raise self._problem("rejected the login", hint)
         try:
             document = json.loads(content) if content.strip() else {}
         except ValueError as error:
-            raise self._problem(f"answers {path} with something that is not JSON (HTTP {status})") from error
+            raise self._problem(f"returned invalid JSON for {path} (HTTP {status})") from error
         if not 200 <= status < 300:
             said = _text(_table(document, "error"), "message")[:200] if isinstance(document, dict) else ""
-            raise self._problem(f"answers {path} with HTTP {status}" + (f": {said}" if said else ""))
+            raise self._problem(f"returned HTTP {status} for {path}" + (f": {said}" if said else ""))
         if not isinstance(document, dict):
-            raise self._problem(f"answers {path} with something that is no object")
+            raise self._problem(f"did not return a JSON object for {path}")
         return document
 
     def _problem(self, what: str, hint: str = "") -> BmcError:
@@ -213,7 +223,7 @@ class _PinnedConnection(http.client.HTTPSConnection):
         shown = hashlib.sha256(self.sock.getpeercert(binary_form=True) or b"").hexdigest()
         if shown != self._fingerprint:
             self.close()
-            raise ssl.SSLCertVerificationError(f"its certificate has the fingerprint SHA256:{shown}")
+            raise ssl.SSLCertVerificationError(f"unexpected fingerprint SHA256:{shown}")
 
     def give_up(self) -> None:
         """Hang up, which wakes whoever reads or writes here."""
@@ -223,7 +233,7 @@ class _PinnedConnection(http.client.HTTPSConnection):
 
     def why(self, error: Exception) -> str:
         """Say in a few words what *error* on this connection means."""
-        return "no answer in time" if self._given_up or isinstance(error, TimeoutError) else _why(error)
+        return "timed out" if self._given_up or isinstance(error, TimeoutError) else _why(error)
 
 
 def _distrust(error: ssl.SSLCertVerificationError) -> str:

@@ -82,7 +82,8 @@ class Environment:
             if (folder := user_state_path("pvefleet")).is_absolute():
                 return folder
         raise UsageError(
-            "this user has no home folder, where runs are kept", hint="name another one: PVEFLEET_STATE=FOLDER"
+            "cannot store run journals: the current user has no home directory",
+            hint="set another directory: PVEFLEET_STATE=DIRECTORY",
         )
 
 

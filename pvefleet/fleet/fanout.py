@@ -88,11 +88,11 @@ def _one(
         error.exit_code = problem.exit_code
         error.__cause__ = problem
     except Exception as problem:
-        error = NodeError(node.name, f"this is a bug: {type(problem).__name__}: {problem}")
+        error = NodeError(node.name, f"internal error (a bug in pvefleet): {type(problem).__name__}: {problem}")
         error.__cause__ = problem
     finished.put((number, Outcome(node.name, value, error, time.monotonic() - start, node.via)))
 
 
 def _given_up(node: Node, seconds: float) -> Outcome[T]:
-    error = TimedOut(node.name, f"{node.name} was still busy after {seconds:g} s and was given up on", seconds=seconds)
+    error = TimedOut(node.name, f"the request to {node.name} timed out after {seconds:g} s", seconds=seconds)
     return Outcome(node.name, None, error, seconds, node.via)

@@ -79,7 +79,7 @@ class Fleet:
     def connect_again(self, entry: NodeEntry) -> Node:
         """Return a second, new way to a node: to prove that a login works now. The caller closes it."""
         if self._open is None:
-            raise ValueError("there is no second way to the node we stand on")
+            raise ValueError("cannot open a second connection to the local node")
         return self._open((entry,))[0]
 
     def fan_out(self, work: Callable[[Node], T], *, nodes: Sequence[Node], seconds: float) -> tuple[Outcome[T], ...]:

@@ -44,7 +44,7 @@ class HostsFile:
         for place, file in zip(places, (self.path, known_hosts), strict=True):
             if not os.access(place, os.W_OK):
                 raise UsageError(
-                    f"{file} is not yours to write", hint="name one of your own: PVEFLEET_HOSTS=~/hosts.toml"
+                    f"cannot write {file}: permission denied", hint="use a writable file: PVEFLEET_HOSTS=~/hosts.toml"
                 )
 
     def changed(self, changes: Sequence[Change]) -> tuple[str, Inventory]:
@@ -57,10 +57,11 @@ class HostsFile:
             text = edited(self.text, changes)
             return text, built(self.path, tomllib.loads(text))
         except CannotEditError as error:
-            raise Refused(f"{self.path} is written in a way that is left to you", hint=f"write: {error}") from error
+            message = f"cannot edit {self.path} automatically without changing the rest of the file"
+            raise Refused(message, hint=f"add this setting manually: {error}") from error
         except SchemaError as error:
             raise Refused(
-                f"{self.path} cannot take it: {'.'.join(error.keys)}: {error.reason}", hint=error.hint
+                f"the change would make {self.path} invalid: {'.'.join(error.keys)}: {error.reason}", hint=error.hint
             ) from error
 
     def write(self, text: str) -> None:
@@ -74,7 +75,8 @@ class HostsFile:
         new = file.with_name(f".{file.name}.{os.getpid()}")
         try:
             if (file.read_bytes() if file.exists() else None) != self.data:
-                raise Refused(f"{self.path} has changed meanwhile, and was left as it is", hint="run it again")
+                message = f"{self.path} was modified by another process and has not been overwritten"
+                raise Refused(message, hint="run the command again")
             file.parent.mkdir(parents=True, exist_ok=True)
             with new.open("wb") as stream:
                 stream.write(self._encoded(text))
@@ -86,7 +88,7 @@ class HostsFile:
                     os.chown(new, file.stat().st_uid, file.stat().st_gid)
             new.replace(file)
         except OSError as error:
-            raise UsageError(f"{self.path} cannot be written: {error.strerror}") from error
+            raise UsageError(f"cannot write {self.path}: {error.strerror}") from error
         finally:
             with suppress(OSError):
                 new.unlink(missing_ok=True)

@@ -19,7 +19,7 @@ from pvefleet.fleet.toml_lines import MOST, Keys, Statement, at, key_text, state
 
 _PASSWORD = re.compile(r"""pass\w* = ["'](?!prompt")""", re.IGNORECASE)
 """One that stands there although none should: it is not repeated."""
-_EXAMPLE = 'for each node a line such as: {}.address = "10.0.1.11"'
+_EXAMPLE = 'add a line for each node, such as: {}.address = "10.0.1.11"'
 
 
 Build = Callable[[dict[str, Any]], object]
@@ -69,8 +69,8 @@ def _right(text: str, lines: Sequence[Statement], problem: SchemaError, build: B
             continue
         if written and _accepted(text, written, meant.keys, build):
             (first, right), *more = written
-            also = f", and so in line {', '.join(str(one.first) for one, _ in more)}" if more else ""
-            return f"write in line {first.first}: {right}{also}"
+            also = f" (make the same change in line {', '.join(str(one.first) for one, _ in more)})" if more else ""
+            return f"change line {first.first} to: {right}{also}"
     return ""
 
 
@@ -145,4 +145,4 @@ def _to_add(lines: Sequence[Statement], document: dict[str, Any], keys: Keys) ->
         return ""
     links = table.get("links")
     address = links[0] if isinstance(links, list) and links and isinstance(links[0], str) else keys[-2]
-    return f"write below line {place.last} its address or host name: address = {value_text(address)}"
+    return f"add the node's IP address or host name below line {place.last}: address = {value_text(address)}"

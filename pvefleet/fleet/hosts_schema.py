@@ -121,7 +121,7 @@ def checked(keys: Keys, check: Callable[..., T], *args: object) -> T:
     try:
         return check(*args)
     except ValueError as error:
-        hint = "HOST, HOST:PORT or [IPv6]:PORT" if check is parse_endpoint else ""
+        hint = "use HOST, HOST:PORT or [IPv6]:PORT" if check is parse_endpoint else ""
         raise SchemaError(keys, str(error), hint) from error
 
 
@@ -132,10 +132,10 @@ def similar(name: str, candidates: Iterable[str]) -> str:
 
 
 _TOML_TYPES = {
-    str: "text",
-    bool: "true or false",
-    int: "a number",
-    float: "a fraction",
+    str: "a string",
+    bool: "a boolean",
+    int: "an integer",
+    float: "a decimal number",
     list: "a list",
     dict: "a table",
 }
@@ -156,7 +156,7 @@ def _table(kind: type[Any], value: object, keys: Keys, **stated: object) -> Any:
         if name in value:
             filled[name] = _READERS[str(one.type).removesuffix(" | None")](value[name], (*keys, name))
         elif one.default is MISSING and one.default_factory is MISSING:
-            raise SchemaError((*keys, name), "missing", "it has no default")
+            raise SchemaError((*keys, name), "required key is missing")
     return kind(**filled)
 
 
@@ -186,7 +186,7 @@ def _texts(value: object, keys: Keys) -> tuple[str, ...]:
         raise _wrong_type(value, "a list", keys)
     for item in value:
         if not isinstance(item, str):
-            raise _wrong_type(item, "a list of texts in quotes", keys)
+            raise _wrong_type(item, "a list of quoted strings", keys)
     return tuple(value)
 
 
@@ -199,12 +199,12 @@ def _links(value: object, keys: Keys) -> tuple[tuple[int, str], ...]:
     links: dict[int, str] = {}
     for number, address in value.items():
         if not isinstance(address, str):
-            raise _wrong_type(address, "made of addresses in quotes", keys)
+            raise _wrong_type(address, "quoted addresses", keys)
         if not (number.isascii() and number.isdigit() and int(number) <= _TOP_LINK):
-            raise SchemaError((*keys, number), f"corosync has links 0 to {_TOP_LINK}")
+            raise SchemaError((*keys, number), f"a corosync link number must be between 0 and {_TOP_LINK}")
         checked((*keys, number), check_host, address)
         if address in links.values():
-            raise SchemaError((*keys, number), f"{address} is another link's address already")
+            raise SchemaError((*keys, number), f"{address} is already used by another link")
         links[int(number)] = address
     return tuple(sorted(links.items()))
 
@@ -215,19 +215,19 @@ def _password(value: object, keys: Keys) -> PasswordSource:
     if not isinstance(value, dict) or len(value) != 1:
         # Not a word of what stands there: it may well be the password.
         raise SchemaError(
-            keys, 'must be "prompt" or a table of one of env, file, command; a password never stands here'
+            keys, 'must be "prompt" or a table with one of env, file or command; plain-text passwords are not allowed'
         )
     _refuse_unknown(value, ("env", "file", "command"), keys)
     if "command" in value:
         command = _texts(value["command"], (*keys, "command"))
         if not command:
-            hint = 'a program and its arguments: ["pass", "show", "bmc"]'
-            raise SchemaError((*keys, "command"), "is empty", hint)
+            hint = 'give a program and its arguments, such as ["pass", "show", "bmc"]'
+            raise SchemaError((*keys, "command"), "must not be empty", hint)
         return PasswordSource("command", command)
     kind: Literal["env", "file"] = "env" if "env" in value else "file"
     text = _READERS["str"](value[kind], (*keys, kind))
     if kind == "env" and not text.isidentifier():
-        raise SchemaError((*keys, "env"), "is not the name of an environment variable")
+        raise SchemaError((*keys, "env"), "not a valid environment variable name")
     return PasswordSource(kind, (text,))
 
 
@@ -235,19 +235,19 @@ def _policy(value: object, keys: Keys) -> Policy:
     policy: Policy = _table(Policy, value, keys, snapshots=())
     for name, number in _numbers(policy):
         if not 0 < number < math.inf:
-            raise SchemaError((*keys, name), "must be more than 0")
+            raise SchemaError((*keys, name), "must be greater than 0")
         if number > (most := _MOST.get(name, _NEVER)):
-            raise SchemaError((*keys, name), f"must be {most} at most")
+            raise SchemaError((*keys, name), f"must be at most {most}")
     return policy
 
 
 def _evidence(value: object, keys: Keys) -> Level:
     text = _READERS["str"](value, keys)
     if text in (Level.E0, Level.E1):
-        reason = f"{text} never suffices: a node that is only cut off is silent too"
-        raise SchemaError(keys, reason, "it is E2, E3 or E4")
+        reason = f"evidence level {text} cannot confirm that a node is down: an isolated node is unresponsive too"
+        raise SchemaError(keys, reason, "use E2, E3 or E4")
     if text not in tuple(Level):
-        raise SchemaError(keys, f"{text!r} is no level of evidence", "it is E2, E3 or E4")
+        raise SchemaError(keys, f"{text!r} is not an evidence level", "use E2, E3 or E4")
     return Level(text)
 
 
@@ -256,7 +256,7 @@ def _snapshots(value: object, keys: Keys) -> tuple[SnapshotPolicy, ...]:
         policy: SnapshotPolicy = _table(SnapshotPolicy, table, keys, label=keys[-1])
         for name, number in _numbers(policy):
             if number < 0:
-                raise SchemaError((*keys, name), "must not be less than 0")
+                raise SchemaError((*keys, name), "must not be negative")
         return policy
 
     return tuple(_tables(series, value, keys).values())
@@ -269,9 +269,9 @@ def _numbers(policy: Policy | SnapshotPolicy) -> Iterator[tuple[str, float]]:
 
 
 _READERS: dict[str, Callable[[Any, Keys], Any]] = {
-    "str": partial(_plain, str, "text in quotes"),
+    "str": partial(_plain, str, "a quoted string"),
     "bool": partial(_plain, bool, "true or false"),
-    "int": partial(_plain, int, "a whole number"),
+    "int": partial(_plain, int, "an integer"),
     "float": partial(_plain, float, "a number"),
     "tuple[str, ...]": _texts,
     "dict[str, tuple[str, ...]]": partial(_tables, _texts),

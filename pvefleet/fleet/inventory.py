@@ -21,6 +21,7 @@ from pvefleet.core.inventory import (
     meant,
 )
 from pvefleet.core.node_name import hint_at, names_in_cluster
+from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.addresses import check_port, parse_endpoint
 from pvefleet.fleet.hosts_schema import (
     BmcTable,
@@ -40,7 +41,7 @@ _BMC_TYPES: dict[str, Literal["ipmitool", "redfish"]] = {"ipmitool": "ipmitool",
 _BMC_PORTS = {"ipmitool": 623, "redfish": 443}
 _BMC_SYSTEM = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*\Z")
 _FINGERPRINT = re.compile(r"(?:sha256[:=])?((?:[0-9a-f]{2}:?){31}[0-9a-f]{2})\Z", re.IGNORECASE)
-_PVE_NAME = "it is what `uname -n` prints there, up to the first dot"
+_PVE_NAME = "pve_name is the output of uname -n on the node, up to the first dot"
 
 
 def load(path: Path) -> Inventory:
@@ -84,34 +85,34 @@ def select(inventory: Inventory, names: Sequence[str], *, guess: bool = True) ->
         if name.startswith("@"):
             if name[1:] not in groups:
                 hint = _other_name(name[1:], groups, "@", guess=guess)
-                raise UsageError(f"there is no group {name} in {inventory.path}", hint=hint)
+                raise UsageError(f"group {name} is not defined in {inventory.path}", hint=hint)
             wanted.update((member, nodes[member]) for member in groups[name[1:]])
         elif name:
             found = meant(name, inventory.nodes)
             if len(found) > 1:
                 which = " or ".join(node.name for node in found)
-                raise UsageError(f"{name} is the name of {len(found)} nodes in {inventory.path}", hint=f"say {which}")
+                raise UsageError(f"{name} matches {len(found)} nodes in {inventory.path}", hint=f"specify {which}")
             if not found:
                 hint = _unknown_node(name, nodes, groups, guess=guess)
-                raise UsageError(f"there is no node {name!r} in {inventory.path}", hint=hint)
+                raise UsageError(f"node {name!r} is not defined in {inventory.path}", hint=hint)
             wanted[found[0].name] = found[0]
     if names and not wanted:
-        raise UsageError("no node is named", hint=f"known nodes: {', '.join(nodes)}")
+        raise UsageError("no node was specified", hint=f"known nodes: {', '.join(nodes)}")
     return tuple(wanted.values())
 
 
 def _unknown_node(name: str, nodes: Iterable[str], groups: Iterable[str], *, guess: bool) -> str:
     if name in groups:
-        return f"{name} is a cluster or a group: write @{name}"
+        return f"{name} is a cluster or a group: use @{name}"
     if "@" in name or ":" in name:
-        return "only names of hosts.toml are taken; user, address and port stand there"
+        return "use a node name from hosts.toml; the user, address and port are configured in that file"
     return _other_name(name, nodes, "", guess=guess)
 
 
 def _other_name(name: str, known: Iterable[str], sign: str, *, guess: bool = True) -> str:
     names = [sign + other for other in known]
     if not names:
-        return "hosts.toml has none"
+        return "hosts.toml does not define any"
     nearest = similar(sign + name, names) if guess else ""
     return hint_at(sign + name, names, otherwise=nearest)
 
@@ -121,7 +122,8 @@ def _parse(path: Path) -> dict[str, Any]:
         return read_toml(path)
     except UsageError as error:
         missing = isinstance(error.__cause__, FileNotFoundError)
-        hint = "PVEFLEET_HOSTS names another one; README shows what belongs into it" if missing else error.hint
+        create = f"set PVEFLEET_HOSTS to an existing file, or create the file: {PROGRAM} cluster.discover ADDRESS"
+        hint = create if missing else error.hint
         raise InventoryError(error.message, hint=hint) from error
 
 
@@ -136,14 +138,15 @@ class _Builder:
 
     def build(self) -> Inventory:
         if not self._table.clusters:
-            raise SchemaError(("clusters",), "there is no cluster", "add a [clusters.NAME] with its nodes")
+            raise SchemaError(("clusters",), "no cluster is defined", "add a [clusters.NAME] table with its nodes")
         gateways = tuple(self._gateway(name) for name in self._table.gateways)
         clusters = tuple(self._cluster(name, table) for name, table in self._table.clusters.items())
         defaults = [cluster.name for cluster in clusters if cluster.default]
         if len(defaults) > 1:
-            reason = f"{defaults[0]} is the default already"
+            reason = f"{defaults[0]} is already the default cluster"
             other = ("clusters", defaults[0], "default")
-            raise SchemaError(("clusters", defaults[1], "default"), reason, "mark one cluster at most", other=other)
+            hint = "set default = true for only one cluster"
+            raise SchemaError(("clusters", defaults[1], "default"), reason, hint, other=other)
         named = [(cluster.name, tuple(node.name for node in cluster.nodes)) for cluster in clusters]
         groups = [(name, self._group(name, members)) for name, members in self._table.groups.items()]
         known_hosts = self._file(("known_hosts",), self._table.known_hosts or "known_hosts")
@@ -163,13 +166,14 @@ class _Builder:
         _user((*keys, "user"), table.user)
         self._check_gateway((*keys, "gateway"), table.gateway)
         if not table.nodes:
-            raise SchemaError((*keys, "nodes"), "the cluster has no node", f"add a [clusters.{name}.nodes.NODE]")
+            hint = f"add a [clusters.{name}.nodes.NODE] table"
+            raise SchemaError((*keys, "nodes"), "the cluster has no nodes", hint)
         nodes = tuple(self._node(name, table, alias, node) for alias, node in table.nodes.items())
         by_pve_name: dict[str, str] = {}
         for node in nodes:
             other = by_pve_name.setdefault(node.pve_name, node.name)
             if other != node.name:
-                reason = f"{other} has the same name in the cluster: {node.pve_name}"
+                reason = f"{other} has the same Proxmox VE node name: {node.pve_name}"
                 same = (*keys, "nodes", other)
                 raise SchemaError((*keys, "nodes", node.name, "pve_name"), reason, _PVE_NAME, other=same)
         called = names_in_cluster([node.pve_name for node in nodes])
@@ -180,12 +184,12 @@ class _Builder:
         keys = ("clusters", cluster, "nodes", alias)
         _check_name(keys, alias, "node")
         if self._owners.setdefault(alias, cluster) != cluster:
-            reason = f"cluster {self._owners[alias]} has a node of that name already"
+            reason = f"cluster {self._owners[alias]} already has a node with this name"
             same = ("clusters", self._owners[alias], "nodes", alias)
-            raise SchemaError(keys, reason, "choose another key and set pve_name to the node's own name", other=same)
+            raise SchemaError(keys, reason, "choose another key and set pve_name to the node's host name", other=same)
         if alias in self._table.gateways:
-            hint = "host keys are pinned by name: rename one"
-            raise SchemaError(keys, "a gateway has that name already", hint, other=("gateways", alias))
+            hint = "rename the node or the gateway, because SSH host keys are stored by name"
+            raise SchemaError(keys, "a gateway already has this name", hint, other=("gateways", alias))
         port = shared.port if table.port is None else table.port
         checked((*keys, "port"), check_port, port)
         gateway = shared.gateway if table.gateway is None else table.gateway
@@ -197,7 +201,7 @@ class _Builder:
             if other != alias:
                 same = ("clusters", self._owners[other], "nodes", other)
                 raise SchemaError(
-                    keys, f"{endpoint} is the address of {other} already", "each node has its own", other=same
+                    keys, f"{endpoint} is already the address of {other}", "give each node its own address", other=same
                 )
         pve_name = alias if table.pve_name is None else table.pve_name
         _check_name((*keys, "pve_name"), pve_name, "node")
@@ -217,17 +221,18 @@ class _Builder:
     def _bmc(self, keys: Keys, table: BmcTable) -> BmcEntry:
         kind = _BMC_TYPES.get(table.type)
         if kind is None:
-            raise SchemaError((*keys, "type"), f"{table.type!r} is not known", 'it is "ipmitool" or "redfish"')
+            raise SchemaError((*keys, "type"), f"unknown BMC type {table.type!r}", 'use "ipmitool" or "redfish"')
         endpoint = checked((*keys, "address"), parse_endpoint, table.address, _BMC_PORTS[kind])
         if not table.user or table.user.startswith("-"):
-            raise SchemaError((*keys, "user"), f"{table.user!r} is not a login name")
+            raise SchemaError((*keys, "user"), f"{table.user!r} is not a valid user name")
         for name in ("cafile", "fingerprint", "system"):
             if kind != "redfish" and getattr(table, name) is not None:
-                raise SchemaError((*keys, name), "only Redfish has that", "leave the key out")
+                raise SchemaError((*keys, name), "only valid for a Redfish BMC", "remove the key")
         if table.cafile is not None and table.fingerprint is not None:
-            raise SchemaError(keys, "both cafile and fingerprint are set", "keep one of them")
+            raise SchemaError(keys, "both cafile and fingerprint are set", "remove one of the two keys")
         if table.system is not None and not _BMC_SYSTEM.match(table.system):
-            raise SchemaError((*keys, "system"), f"{table.system!r} is not the id of a system", "such as 1, or Self")
+            reason = f"{table.system!r} is not a valid Redfish system ID"
+            raise SchemaError((*keys, "system"), reason, 'typical IDs are "1" and "Self"')
         password = table.password
         if password.kind == "file":
             password = PasswordSource("file", (str(self._file((*keys, "password", "file"), password.value[0])),))
@@ -245,46 +250,46 @@ class _Builder:
         keys = ("groups", name)
         _check_name(keys, name, "group")
         if name in self._table.clusters:
-            reason = "a cluster has that name already, and is a group itself"
+            reason = "a cluster already has this name, and every cluster is also a group"
             raise SchemaError(keys, reason, "rename the group", other=("clusters", name))
         if not members:
-            raise SchemaError(keys, "the group is empty", "list node names, or leave it out")
+            raise SchemaError(keys, "the group is empty", "add node names, or remove the group")
         for member in members:
             if member not in self._owners:
-                raise SchemaError(keys, f"there is no node {member!r}", _other_name(member, self._owners, ""))
+                raise SchemaError(keys, f"node {member!r} is not defined", _other_name(member, self._owners, ""))
         return tuple(dict.fromkeys(members))
 
     def _check_gateway(self, keys: Keys, name: str) -> None:
         if name and name not in self._table.gateways:
-            raise SchemaError(keys, f"there is no gateway {name!r}", _other_name(name, self._table.gateways, ""))
+            raise SchemaError(keys, f"gateway {name!r} is not defined", _other_name(name, self._table.gateways, ""))
 
     def _identity(self, keys: Keys, text: str | None) -> Path | None:
         return None if text is None else self._file((*keys, "identity"), text)
 
     def _file(self, keys: Keys, text: str) -> Path:
         if not text:
-            raise SchemaError(keys, "is empty", "leave the key out instead")
+            raise SchemaError(keys, "must not be empty", "give a file name, or remove the key")
         try:
             return self._path.parent / Path(text).expanduser()
         except RuntimeError as error:
-            raise SchemaError(keys, f"{text.split('/')[0]} is nobody's home directory") from error
+            raise SchemaError(keys, f"cannot expand {text.split('/')[0]}: no such home directory") from error
 
 
 def _check_name(keys: Keys, name: str, what: str) -> None:
     if not _NAME.match(name):
-        reason = f"{name!r} cannot be the name of a {what}"
-        raise SchemaError(keys, reason, "letters, digits, dots, hyphens and underscores, as typed after -H")
+        reason = f"{name!r} is not a valid {what} name"
+        raise SchemaError(keys, reason, "use only letters, digits, dots, hyphens and underscores")
 
 
 def _user(keys: Keys, user: str) -> str:
     if not user or user != user.strip() or "@" in user:
-        raise SchemaError(keys, f"{user!r} is not a login name")
+        raise SchemaError(keys, f"{user!r} is not a valid user name")
     return user
 
 
 def _fingerprint(keys: Keys, text: str) -> str:
     match = _FINGERPRINT.match(text)
     if match is None:
-        hint = "64 hex digits, as openssl x509 -fingerprint -sha256 prints them"
-        raise SchemaError(keys, "is not the SHA-256 of a certificate", hint)
+        hint = "use the 64 hex digits printed by openssl x509 -fingerprint -sha256"
+        raise SchemaError(keys, "not a valid SHA-256 certificate fingerprint", hint)
     return match[1].replace(":", "").lower()

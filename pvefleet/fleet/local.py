@@ -35,7 +35,7 @@ class LocalNode:
             missing = not isinstance(error, PermissionError)
             return CommandResult(127 if missing else 126, b"", f"{argv[0]}: {error.strerror}\n".encode())
         except OSError as error:
-            message = f"{self.name} cannot start a process: {error.strerror}"
+            message = f"cannot start a process on {self.name}: {error.strerror}"
             raise Unreachable(self.name, message, reason=UnreachableReason.NO_SESSION) from error
         try:
             if child.ends_by(time.monotonic() + timeout):
@@ -53,12 +53,12 @@ class LocalNode:
     def _timed_out(self, argv: tuple[str, ...], timeout: float, child: Child) -> TimedOut:
         what = f"{argv[0]} on {self.name}"
         if child.exited:
-            message = f"{what} ended, but something it started kept its output open for {timeout:g} s"
+            message = f"{what} exited, but a child process kept its output open for {timeout:g} s"
             return TimedOut(self.name, message, seconds=timeout)
         if child.stop():
-            return TimedOut(self.name, f"{what} did not end within {timeout:g} s and was stopped", seconds=timeout)
-        message = f"{what} did not end within {timeout:g} s and cannot be killed"
-        hint = "it waits for a disk or a file system; if it is pmxcfs, `systemctl restart pve-cluster` frees it"
+            return TimedOut(self.name, f"{what} timed out after {timeout:g} s and was stopped", seconds=timeout)
+        message = f"{what} timed out after {timeout:g} s and cannot be killed"
+        hint = "the process is blocked on a disk or file system; if pmxcfs hangs, run: systemctl restart pve-cluster"
         return TimedOut(self.name, message, seconds=timeout, hint=hint)
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from pvefleet.core.errors import InventoryError, UsageError
+from pvefleet.core.program import PROGRAM
 
 if TYPE_CHECKING:
     from pvefleet.fleet.environment import Environment
@@ -33,7 +34,7 @@ def typed_path(text: str) -> Path:
     try:
         return Path(text).expanduser()
     except RuntimeError as error:
-        raise UsageError(f"{text}: {text.partition('/')[0]} is nobody's home directory") from error
+        raise UsageError(f"{text}: cannot expand {text.partition('/')[0]}: no such home directory") from error
 
 
 def hosts_toml(environment: Environment) -> Path:
@@ -45,8 +46,8 @@ def hosts_toml(environment: Environment) -> Path:
     if found := hosts_toml_in_use(environment):
         return found
     raise InventoryError(
-        f"there is no hosts.toml, which names the nodes, in {' or '.join(map(str, _folders()))}",
-        hint="fab cluster.discover ADDRESS writes one; any node that answers will do",
+        f"no hosts.toml (the list of nodes) was found in {' or '.join(map(str, _folders()))}",
+        hint=f"create it from any reachable node: {PROGRAM} cluster.discover ADDRESS",
     )
 
 
@@ -64,7 +65,9 @@ def hosts_toml_to_write(environment: Environment) -> Path:
     with suppress(RuntimeError):
         if (folder := user_config_path("pvefleet")).is_absolute():
             return folder / "hosts.toml"
-    raise UsageError("this user has no home folder for a hosts.toml", hint="name a place: PVEFLEET_HOSTS=FILE")
+    raise UsageError(
+        "cannot create hosts.toml: the current user has no home directory", hint="set a path: PVEFLEET_HOSTS=FILE"
+    )
 
 
 def hosts_toml_in_use(environment: Environment) -> Path | None:
@@ -117,6 +120,6 @@ def _refuse_anybodys(file: Path) -> None:
     with suppress(PermissionError):
         if file.parent.stat().st_mode & stat.S_IWOTH and file.lstat().st_uid not in (0, os.geteuid()):
             raise InventoryError(
-                f"{file} belongs to somebody else, in a folder where anybody can put one",
-                hint=f"if it is the right one: PVEFLEET_HOSTS={file}",
+                f"refusing to use {file}: it belongs to another user and is in a world-writable directory",
+                hint=f"if you trust the file, set PVEFLEET_HOSTS={file}",
             )

@@ -63,7 +63,7 @@ def without_silent(fleet: Fleet, names: Sequence[str], facts: ClusterFacts) -> F
 
 def without_unfit(fleet: Fleet, unfit: NodeUnfit) -> Fleet:
     """Return *fleet* with one node left alone, for what it is or lacks."""
-    return _skipping(fleet, {unfit.node: _not_tried(unfit.node, f"{unfit.node} is left out: {unfit.message}")})
+    return _skipping(fleet, {unfit.node: _not_tried(unfit.node, f"{unfit.node} was skipped: {unfit.message}")})
 
 
 def without_login(fleet: Fleet, names: Sequence[str]) -> Fleet:
@@ -73,7 +73,7 @@ def without_login(fleet: Fleet, names: Sequence[str]) -> Fleet:
     answers there lives. Behind a gateway the login is the only look there is.
     """
     direct = [entry.name for entry in fleet.entries if entry.name in names and not entry.gateway]
-    return _skipping(fleet, {name: _not_tried(name, f"{name}: no login was tried") for name in direct})
+    return _skipping(fleet, {name: _not_tried(name, f"no SSH login to {name} was attempted") for name in direct})
 
 
 def _not_tried(name: str, why: str) -> Unreachable:

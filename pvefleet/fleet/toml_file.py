@@ -40,7 +40,7 @@ def read_toml(path: Path) -> dict[str, Any]:
         longest = max(re.finditer(r"\d[\d_]*", text), key=lambda one: len(one[0]))
         line = text[: longest.start()].count("\n") + 1
         key = text.split("\n")[line - 1].partition("=")[0].strip()
-        raise UsageError(f"{path}: line {line}: {key}: a number of {len(longest[0])} digits") from error
+        raise UsageError(f"{path}: line {line}: {key}: number is too large ({len(longest[0])} digits)") from error
     _check(path, tables)
     return tables
 
@@ -54,16 +54,17 @@ def _no_toml(path: Path, text: str, error: str) -> UsageError:
     small = len(text) < toml_lines.MOST
     if small and (again := toml_lines.twice(text)):
         first, second, name = again
-        return UsageError(f"{path}: lines {first} and {second}: {name} stands there twice", hint="keep or rename one")
+        message = f"{path}: lines {first} and {second}: {name} is defined twice"
+        return UsageError(message, hint="remove or rename one of the definitions")
     line = (small and toml_lines.broken(text)) or (int(found[1]) if found else text.rstrip().count("\n") + 1)
     there = text.split("\n")[line - 1]
     hints = [_looks_alike(there)]
     if right := toml_lines.meant(there):
-        hints.append(f"write in line {line}: {right}")
+        hints.append(f"change line {line} to: {right}")
     elif there.startswith("```"):
-        hints.append("that is of the page it was copied from: leave the line out")
-    hint = "; ".join(filter(None, hints)) or "text stands in quotes, tables in [brackets]"
-    return UsageError(f"{path}: line {line}: not TOML: {reason}", hint=hint)
+        hints.append("remove this line: it is a Markdown code fence, not TOML")
+    hint = "; ".join(filter(None, hints)) or "put strings in quotes and table names in [brackets]"
+    return UsageError(f"{path}: line {line}: invalid TOML: {reason}", hint=hint)
 
 
 def toml_text(path: Path) -> str:
@@ -72,11 +73,12 @@ def toml_text(path: Path) -> str:
         with path.expanduser().open("rb") as file:
             data = file.read(_MOST_BYTES + 1)
     except FileNotFoundError as error:
-        raise UsageError(f"{path}: there is no such file") from error
+        raise UsageError(f"{path}: no such file") from error
     except (OSError, RuntimeError) as error:
-        raise UsageError(f"{path}: cannot be read: {getattr(error, 'strerror', error)}") from error
+        raise UsageError(f"{path}: could not be read: {getattr(error, 'strerror', error)}") from error
     if len(data) > _MOST_BYTES:
-        raise UsageError(f"{path}: has more than {_MOST_BYTES // 1_000_000} MB", hint="is it the right file?")
+        message = f"{path}: file is larger than {_MOST_BYTES // 1_000_000} MB"
+        raise UsageError(message, hint="check that this is the correct file")
     try:
         # Editors on Windows put a mark in front of the first line.
         return re.sub(r"\r\n?", "\n", data.decode("utf-8-sig"))
@@ -96,14 +98,14 @@ def _check(path: Path, tables: dict[str, Any]) -> None:
         elif isinstance(value, list):
             left += [((*keys, str(number)), one) for number, one in enumerate(value, 1)]
         elif isinstance(value, int) and not -_LARGEST <= value < _LARGEST:
-            raise UsageError(f"{path}: {'.'.join(keys)}: a number of more than 64 bits")
+            raise UsageError(f"{path}: {'.'.join(keys)}: number does not fit in 64 bits")
         elif isinstance(value, str) and len(value) > _MOST_DIGITS and _NUMBER.search(value):
-            raise UsageError(f"{path}: {'.'.join(keys)}: a number of more than {_MOST_DIGITS} digits")
+            raise UsageError(f"{path}: {'.'.join(keys)}: number has more than {_MOST_DIGITS} digits")
 
 
 def _too_deep(path: Path, key: str = "") -> UsageError:
     where = f"{path}: {key}" if key else path
-    return UsageError(f"{where}: tables or lists stand more than {_DEEPEST} deep in one another")
+    return UsageError(f"{where}: tables or lists are nested more than {_DEEPEST} levels deep")
 
 
 def _looks_alike(line: str) -> str:
@@ -112,5 +114,6 @@ def _looks_alike(line: str) -> str:
 
     for sign in line:
         if not sign.isascii() and unicodedata.category(sign) in ("Zs", "Cf", "Pi", "Pf", "Ps"):
-            return f"the line has a {unicodedata.name(sign, 'sign').lower()} (U+{ord(sign):04X}): type it anew"
+            name = unicodedata.name(sign, "special character").lower()
+            return f"the line contains a {name} (U+{ord(sign):04X}): retype it in plain ASCII"
     return ""

@@ -63,7 +63,7 @@ def dial(
     progress.stage = Stage.RESOLVING
     choices = socket.getaddrinfo(endpoint.host, endpoint.port, type=socket.SOCK_STREAM)
     progress.stage = Stage.CONNECTING
-    failure: OSError = TimeoutError(f"{endpoint} did not answer")
+    failure: OSError = TimeoutError(f"connection to {endpoint} timed out")
     for number, (family, kind, protocol, _, address) in enumerate(choices):
         stream = socket.socket(family, kind, protocol)
         stream.settimeout(max(0.01, deadline.left / (len(choices) - number)))

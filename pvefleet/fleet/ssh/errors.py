@@ -11,8 +11,18 @@ from paramiko.ssh_exception import AuthenticationException, ChannelException, In
 from pvefleet.core.errors import NodeError, Unreachable
 from pvefleet.core.errors import UnreachableReason as Reason
 from pvefleet.core.node import printed_too_much
+from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.ssh.connection import ConnectionDroppedError, HostKeyChangedError, HostKeyUnknownError
-from pvefleet.fleet.ssh.failures import OVERRUN, Failure, Stage, Unanswered, key_unknown
+from pvefleet.fleet.ssh.failures import (
+    CONNECTION_REFUSED,
+    KEY_REJECTED,
+    OVERRUN,
+    REVOKED_KEY_HINT,
+    Failure,
+    Stage,
+    Unanswered,
+    key_unknown,
+)
 from pvefleet.fleet.ssh.identity import KeyFileError
 from pvefleet.fleet.ssh.runner import FloodError, LostError, NotRunError, OverdueError
 
@@ -23,23 +33,23 @@ def login_failure(error: BaseException, stage: Stage) -> Failure:
         case KeyFileError():
             return Failure(Reason.KEY_FILE, str(error), error.hint)
         case Unreachable():
-            return Failure(Reason.GATEWAY, f"is behind a gateway, and {error.message}", error.hint)
+            return Failure(Reason.GATEWAY, f"SSH gateway {error.message}", error.hint)
         case HostKeyUnknownError():
             return key_unknown(error.known)
         case HostKeyChangedError():
             return _key_changed(error)
         case ConnectionDroppedError():
-            return Failure(Reason.CLOSED, "was given up")
+            return Failure(Reason.CLOSED, "SSH connection was dropped")
         case socket.gaierror():
-            return Failure(Reason.NAME, f"does not resolve: {error.strerror}")
+            return Failure(Reason.NAME, f"cannot resolve the host name: {error.strerror}")
         case ConnectionRefusedError():
-            return Failure(Reason.REFUSED, "refuses the connection: no sshd listens there")
+            return CONNECTION_REFUSED
         case ChannelException(code=code) if code == OPEN_FAILED_ADMINISTRATIVELY_PROHIBITED:
-            return Failure(Reason.NO_ROUTE, "is not let through: no forwarding there (AllowTcpForwarding)")
+            return Failure(Reason.NO_ROUTE, "the jump host does not allow TCP forwarding (AllowTcpForwarding)")
         case ChannelException():
-            return Failure(Reason.NO_ROUTE, "cannot be reached from there")
+            return Failure(Reason.NO_ROUTE, "the jump host could not connect to this address")
         case TimeoutError() if stage <= Stage.CONNECTING:
-            return Failure(Reason.TIMEOUT, "does not answer")
+            return OVERRUN[Stage.CONNECTING]
         case OSError() if stage <= Stage.CONNECTING:
             return _no_route(error)
     if stage is Stage.LOGIN:
@@ -71,44 +81,42 @@ def run_failure(node: str, program: str, error: BaseException, *, seconds: float
 
 def _key_changed(error: HostKeyChangedError) -> Failure:
     known = error.known
-    shown = f"shows the host key {error.shown.fingerprint} ({error.shown.type})"
+    shown = f"SSH host key {error.shown.fingerprint} ({error.shown.type})"
     if error.revoked:
-        return Failure(Reason.HOST_KEY_CHANGED, f"{shown}, which {known.path} revokes", "do not log in there")
+        return Failure(Reason.HOST_KEY_CHANGED, f"{shown} is revoked in {known.path}", REVOKED_KEY_HINT)
     pinned = known.keys(error.shown.name)
     expected = ", ".join(f"{key.fingerprint} ({key.type}, line {key.line})" for key in pinned)
     hint = (
-        f"if the machine was reinstalled: remove line {pinned[0].line} of {known.path}, then "
-        "`fab -H {node} cluster.trust`; otherwise another machine answers in its place"
+        "another host may be using this address. If {node} was reinstalled, "
+        f"remove line {pinned[0].line} of {known.path}, then run: {PROGRAM} -H {{node}} cluster.trust"
     )
-    return Failure(Reason.HOST_KEY_CHANGED, f"{shown}, not {expected} as in {known.path}", hint)
+    return Failure(Reason.HOST_KEY_CHANGED, f"{shown} does not match {expected} in {known.path}", hint)
 
 
 def _no_route(error: OSError) -> Failure:
     if error.errno in (errno.ENETUNREACH, errno.EHOSTUNREACH, errno.EACCES, errno.EPERM, errno.EADDRNOTAVAIL):
-        return Failure(Reason.NO_ROUTE, f"cannot be reached from here: {error.strerror}")
+        return Failure(Reason.NO_ROUTE, f"cannot connect: {error.strerror}")
     if error.errno == errno.ETIMEDOUT:
-        return Failure(Reason.TIMEOUT, "does not answer")
-    return Failure(Reason.CLOSED, f"drops the connection: {error.strerror}")
+        return OVERRUN[Stage.CONNECTING]
+    return Failure(Reason.CLOSED, f"SSH connection was dropped: {error.strerror}")
 
 
 def _no_greeting(error: BaseException, stage: Stage) -> Failure:
     if isinstance(error, IncompatiblePeer):
-        return Failure(Reason.CLOSED, f"speaks no SSH that is known here: {error}")
+        return Failure(Reason.CLOSED, f"incompatible SSH server: {error}")
     cause = error.__context__ if isinstance(error, SSHException) and error.__context__ else error
     if isinstance(cause, EOFError | ConnectionError):
-        return Failure(Reason.CLOSED, "closes the connection before a login")
+        return Failure(Reason.CLOSED, "SSH connection closed before authentication")
     return OVERRUN[stage]
 
 
 def _refused_login(error: BaseException) -> Failure:
     text = str(error)
     if "No authentication methods" in text:
-        hint = "name a private key as `identity` in hosts.toml, or ssh-add one"
-        return Failure(
-            Reason.KEY_FILE, "there is no identity in hosts.toml, and no key in the SSH agent or ~/.ssh", hint
-        )
+        hint = "set 'identity' in hosts.toml to a private key, or load a key with ssh-add"
+        return Failure(Reason.KEY_FILE, "no SSH private key found in hosts.toml, ssh-agent or ~/.ssh", hint)
     if isinstance(error, AuthenticationException) and "timeout" in text.lower():
         return OVERRUN[Stage.LOGIN]
     if isinstance(error, AuthenticationException) and "saw EOF" not in text:
-        return Failure(Reason.AUTH_REJECTED, "does not accept the key")
-    return Failure(Reason.CLOSED, "closes the connection during the login")
+        return KEY_REJECTED
+    return Failure(Reason.CLOSED, "SSH connection closed during authentication")

@@ -7,6 +7,7 @@ from enum import IntEnum
 
 from pvefleet.core.errors import OutcomeUnknown, TimedOut, Unreachable
 from pvefleet.core.errors import UnreachableReason as Reason
+from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.ssh.known_hosts import KnownHosts
 
 
@@ -50,21 +51,23 @@ _TELLING = (
 """The most telling first: of several addresses' failures, this one says most about the node."""
 
 _HINTS = {
-    Reason.NAME: "check the address in hosts.toml, and name resolution on this machine",
-    Reason.REFUSED: "the machine lives: on its console, `systemctl start ssh`",
-    Reason.TIMEOUT: "it may be off or cut off: look at its console or BMC",
-    Reason.NO_ROUTE: "check this machine's network; `alternatives` in hosts.toml names further addresses",
-    Reason.NO_BANNER: "it is frozen or overloaded: look at its console or BMC",
-    Reason.CLOSED: "its sshd turns logins away (too many at once, or too many that failed: wait a minute), or nothing "
-    "stands behind a forwarder: look at its console or BMC",
-    Reason.HOST_KEY_UNKNOWN: "`fab -H {node} cluster.trust` shows its key and pins it",
-    Reason.AUTH_REJECTED: "put the public key into its authorized_keys; while pmxcfs is stopped that file is missing, "
-    "unless `fab -H {node} node.prepare` was run before",
-    Reason.AUTH_TIMEOUT: "pmxcfs hangs there, and the authorized keys with it: on its console, `systemctl restart "
-    "pve-cluster`; `fab node.prepare` beforehand keeps a key outside of it",
-    Reason.GATEWAY: "check the gateway in hosts.toml: `ssh` to it by hand",
-    Reason.NO_SESSION: "its sshd is frozen or out of sessions: look at its console or BMC",
+    Reason.NAME: "check the address in hosts.toml, and name resolution on this workstation",
+    Reason.REFUSED: "{node} is up, but sshd is not running. On its console, run: systemctl start ssh",
+    Reason.TIMEOUT: "{node} may be powered off or isolated from the network: check its console or BMC",
+    Reason.NO_ROUTE: "check this workstation's network, or add other addresses to 'alternatives' in hosts.toml",
+    Reason.NO_BANNER: "{node} may be frozen or overloaded: check its console or BMC",
+    Reason.CLOSED: "sshd may be limiting logins (too many at once, or too many failures): retry in a minute. If the "
+    "address is a forwarded port, {node} may be down: check its console or BMC",
+    Reason.HOST_KEY_UNKNOWN: f"review and trust the host key: {PROGRAM} -H {{node}} cluster.trust",
+    Reason.AUTH_REJECTED: "add your public key to authorized_keys on {node}. That file is unavailable while pmxcfs "
+    f"(/etc/pve) is stopped, unless this was run beforehand: {PROGRAM} -H {{node}} node.prepare",
+    Reason.AUTH_TIMEOUT: "pmxcfs (/etc/pve), which holds authorized_keys, probably hangs. On the console of {node}, "
+    f"run: systemctl restart pve-cluster. To avoid this in the future, store a key outside pmxcfs: {PROGRAM} "
+    "-H {node} node.prepare",
+    Reason.GATEWAY: "check the gateway in hosts.toml, and try to log in to it with ssh",
+    Reason.NO_SESSION: "sshd on the node is frozen or has reached its session limit: check the node's console or BMC",
 }
+REVOKED_KEY_HINT = "do not log in to this host until you know why it uses a revoked key"
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +75,7 @@ class Failure:
     """Why one attempt to log in failed.
 
     Attributes:
-        text: continues a sentence that starts with the address.
+        text: the cause, as it is printed after the address and a colon.
         hint: what to do, where it is not the reason's usual one.
     """
 
@@ -81,12 +84,15 @@ class Failure:
     hint: str = ""
 
 
+CONNECTION_REFUSED = Failure(Reason.REFUSED, "connection refused (sshd is not listening)")
+KEY_REJECTED = Failure(Reason.AUTH_REJECTED, "SSH key rejected (permission denied)")
+
 OVERRUN = {
-    Stage.RESOLVING: Failure(Reason.NAME, "does not resolve in time"),
-    Stage.GATEWAY: Failure(Reason.GATEWAY, "is behind a gateway that does not answer"),
-    Stage.CONNECTING: Failure(Reason.TIMEOUT, "does not answer"),
-    Stage.GREETING: Failure(Reason.NO_BANNER, "accepts the connection, but its sshd does not speak"),
-    Stage.LOGIN: Failure(Reason.AUTH_TIMEOUT, "does not decide whether to accept the key"),
+    Stage.RESOLVING: Failure(Reason.NAME, "host name lookup timed out"),
+    Stage.GATEWAY: Failure(Reason.GATEWAY, "the SSH gateway did not respond"),
+    Stage.CONNECTING: Failure(Reason.TIMEOUT, "SSH connection timed out"),
+    Stage.GREETING: Failure(Reason.NO_BANNER, "TCP connection accepted, but no SSH banner received"),
+    Stage.LOGIN: Failure(Reason.AUTH_TIMEOUT, "SSH authentication timed out"),
 }
 """Why an attempt that was still under way at the end of its time did not get further."""
 
@@ -98,12 +104,12 @@ def unreachable(node: str, failures: list[tuple[str, Failure]]) -> Unreachable:
     """
     where, worst = min(failures, key=lambda item: _TELLING.index(item[1].reason))
     others = [place for place, _ in failures if place != where]
-    also = f" (tried too: {', '.join(others)})" if others and worst.reason not in FINAL else ""
-    subject = f"{where} " if where and worst.reason not in (Reason.KEY_FILE, Reason.HOST_KEY_UNKNOWN) else ""
+    also = f" (also tried: {', '.join(others)})" if others and worst.reason not in FINAL else ""
+    subject = f"{where}: " if where and worst.reason not in (Reason.KEY_FILE, Reason.HOST_KEY_UNKNOWN) else ""
     hint = (worst.hint or _HINTS.get(worst.reason, "")).replace("{node}", node)
     return Unreachable(
         node,
-        f"{node} cannot be reached: {subject}{worst.text}{also}",
+        f"{node} is unreachable: {subject}{worst.text}{also}",
         reason=worst.reason,
         tried=tuple(place for place, _ in failures if place),
         hint=hint,
@@ -112,9 +118,9 @@ def unreachable(node: str, failures: list[tuple[str, Failure]]) -> Unreachable:
 
 def key_unknown(known: KnownHosts) -> Failure:
     """Say that nothing is pinned for a node; no connection is needed to know that."""
-    text = f"its host key is not in {known.path}"
+    text = f"its SSH host key is not in {known.path}"
     if known.problems:
-        text = f"{text}, or in a line that is not understood: {known.problems[0]}"
+        text = f"{text}, or is on a line that could not be parsed: {known.problems[0]}"
     return Failure(Reason.HOST_KEY_UNKNOWN, text)
 
 
@@ -128,42 +134,45 @@ class Unanswered:
 
     def stopped(self) -> TimedOut:
         """The node has kept the limit."""
-        text = f"{self.program} on {self.node} did not end within {self.seconds:g} s and was stopped"
+        text = f"{self.program} on {self.node} timed out after {self.seconds:g} s and was stopped"
         return TimedOut(self.node, text, seconds=self.seconds)
 
     def unkillable(self) -> TimedOut:
         """The node answers, and could not keep the limit."""
-        text = f"{self.program} on {self.node} did not end within {self.seconds:g} s and cannot be killed there"
-        hint = "it waits for a disk or a file system; if for a hung pmxcfs, `systemctl restart pve-cluster` frees it"
+        text = f"{self.program} on {self.node} timed out after {self.seconds:g} s and cannot be killed"
+        hint = (
+            "the process is blocked on a disk or file system; "
+            f"if pmxcfs hangs, run on {self.node}: systemctl restart pve-cluster"
+        )
         return TimedOut(self.node, text, seconds=self.seconds, hint=hint)
 
     def kept_open(self, status: int) -> TimedOut:
         """It has ended, and its output has not."""
-        text = f"{self.program} on {self.node} ended with {status}, but something it started kept its output open"
+        text = f"{self.program} on {self.node} exited with code {status}, but a child process kept its output open"
         return TimedOut(self.node, text, seconds=self.seconds)
 
     def frozen(self) -> OutcomeUnknown:
         """The connection stands, and nothing comes."""
-        text = f"{self.node} stopped answering while {self.program} ran; whether it took effect is not known"
-        return OutcomeUnknown(self.node, text, hint="look again once the node answers")
+        text = f"{self.node} stopped responding while {self.program} was running; the outcome is unknown"
+        return OutcomeUnknown(self.node, text, hint=f"check the result when {self.node} responds again")
 
     def no_session(self, refusal: str = "") -> Unreachable:
         """The node gave no channel for it, with or without a word."""
-        text = f"{self.node} does not answer any more: {self.program} was not run"
+        text = f"{self.node} has stopped responding: {self.program} was not run"
         if refusal:
-            text = f"{self.node} accepts the login, but opens no command channel ({refusal})"
+            text = f"{self.node} accepted the SSH login, but did not open a session ({refusal})"
         return Unreachable(self.node, text, reason=Reason.NO_SESSION, hint=_HINTS[Reason.NO_SESSION])
 
     def lost_before(self) -> Unreachable:
         """The connection was gone already."""
         text = f"the connection to {self.node} was lost before {self.program} was run"
-        return Unreachable(self.node, text, reason=Reason.CLOSED, hint="the next attempt connects anew")
+        return Unreachable(self.node, text, reason=Reason.CLOSED, hint="retry; the next attempt opens a new connection")
 
     def lost(self, status: int | None = None) -> OutcomeUnknown:
         """The connection ended under it, before or after its exit status."""
-        lost, hint = f"the connection to {self.node} was lost", "look again before repeating it"
+        lost, hint = f"the connection to {self.node} was lost", "check the result before you repeat the command"
         if status is not None:
-            text = f"{lost}: {self.program} ended with {status}, but its output is incomplete"
+            text = f"{lost}: {self.program} exited with code {status}, but its output is incomplete"
             return OutcomeUnknown(self.node, text, hint=hint)
-        text = f"{lost} while {self.program} ran; whether it took effect is not known"
-        return OutcomeUnknown(self.node, text, hint=f"{hint}; {self.seconds:g} s after its start it is stopped there")
+        text = f"{lost} while {self.program} was running; the outcome is unknown"
+        return OutcomeUnknown(self.node, text, hint=f"{hint}; the node stops it {self.seconds:g} s after it started")

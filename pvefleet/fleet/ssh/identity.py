@@ -53,7 +53,7 @@ class Identity:
                 if key.asbytes() == self.agent_blob:
                     yield key
                     return
-        raise KeyFileError("the SSH agent does not hold the key any more", "ssh-add it again")
+        raise KeyFileError("ssh-agent no longer holds the private key", "add the key again with ssh-add")
 
 
 class Keyring:
@@ -104,13 +104,13 @@ class Keyring:
         secret = self._passphrase(path)
         if secret is None:
             raise KeyFileError(
-                f"the private key {path} is encrypted and there is no passphrase for it",
-                f"ssh-add {path} unlocks it once",
+                f"the private key {path} is encrypted, and no passphrase was given",
+                f"load the key into ssh-agent: ssh-add {path}",
             )
         try:
             return Identity(key=_open(path, secret))
         except KeyFileError as error:
-            raise KeyFileError(f"the passphrase does not open the private key {path}") from error
+            raise KeyFileError(f"incorrect passphrase for the private key {path}") from error
 
 
 def public_half(path: Path) -> str:
@@ -147,22 +147,23 @@ def _line(blob: bytes) -> str:
 
 
 def _read(path: Path) -> bytes:
-    hint = "`identity` in hosts.toml, or -i, names the private key"
+    hint = "specify the private key with 'identity' in hosts.toml, or with -i"
     try:
         return path.read_bytes()
     except FileNotFoundError as error:
         raise KeyFileError(f"the private key {path} does not exist", hint) from error
     except OSError as error:
-        raise KeyFileError(f"the private key {path} cannot be read: {error.strerror}", hint) from error
+        raise KeyFileError(f"the private key {path} could not be read: {error.strerror}", hint) from error
 
 
 def _refuse_others(path: Path, data: bytes) -> None:
     if data.startswith((b"ssh-", b"ecdsa-", b"sk-")):
-        raise KeyFileError(f"{path} is a public key", "name the private one, usually the same without .pub")
+        raise KeyFileError(f"{path} is a public key", "specify the private key, usually the same path without .pub")
     if data.startswith(b"PuTTY-User-Key-File"):
-        raise KeyFileError(f"{path} is a PuTTY key", "puttygen -O private-openssh converts it")
+        raise KeyFileError(f"{path} is a PuTTY key", "convert it to OpenSSH format with puttygen -O private-openssh")
     if b"PRIVATE KEY-----" not in data:
-        raise KeyFileError(f"{path} is not a private key", "`identity` in hosts.toml, or -i, names the private key")
+        hint = "specify the private key with 'identity' in hosts.toml, or with -i"
+        raise KeyFileError(f"{path} is not a private key", hint)
 
 
 def _openssh_header(data: bytes) -> bytes | None:
@@ -210,4 +211,5 @@ def _open(path: Path, secret: str | None) -> PKey:
         if certificate.is_file():
             key.load_certificate(str(certificate))
         return key
-    raise KeyFileError(f"{path} is no private key that can be used", f"ssh-keygen -p -f {path} converts older formats")
+    hint = f"if the key has an older format, convert it: ssh-keygen -p -f {path}"
+    raise KeyFileError(f"the private key {path} is invalid or has an unsupported format", hint)

@@ -90,7 +90,7 @@ def read(path: Path) -> KnownHosts:
     except FileNotFoundError:
         data = b""
     except OSError as error:
-        raise HostKeysError(f"the host keys in {path} cannot be read: {error.strerror}") from error
+        raise HostKeysError(f"cannot read the SSH host keys in {path}: {error.strerror}") from error
     return _parse(path, data)
 
 
@@ -117,7 +117,7 @@ def append(path: Path, key: HostKey) -> bool:
         path.parent.mkdir(parents=True, exist_ok=True)
         handle = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o644)
     except OSError as error:
-        raise HostKeysError(f"the host keys in {path} cannot be written: {error.strerror}") from error
+        raise HostKeysError(f"cannot write the SSH host keys to {path}: {error.strerror}") from error
     try:
         fcntl.flock(handle, fcntl.LOCK_EX)
         data = os.pread(handle, os.fstat(handle).st_size, 0)
@@ -126,14 +126,14 @@ def append(path: Path, key: HostKey) -> bool:
                 return False
             if old.type == key.type:
                 raise HostKeysError(
-                    f"{path} line {old.line} pins another {key.type} key under {key.name}: {old.fingerprint}",
-                    hint="if the machine was reinstalled, remove that line first",
+                    f"{path} line {old.line} has a different {key.type} host key for {key.name}: {old.fingerprint}",
+                    hint=f"if {key.name} was reinstalled, remove that line first",
                 )
         gap = b"\n" if data and not data.endswith(b"\n") else b""
         os.write(handle, gap + f"{key.name} {key.type} {key.base64}\n".encode())
         os.fsync(handle)
     except OSError as error:
-        raise HostKeysError(f"the host keys in {path} cannot be written: {error.strerror}") from error
+        raise HostKeysError(f"cannot write the SSH host keys to {path}: {error.strerror}") from error
     finally:
         os.close(handle)
     return True
@@ -163,15 +163,15 @@ def _line(number: int, text: str) -> _Line | None:
     if marker not in ("", "@revoked"):
         raise ValueError(f"unknown marker {marker}")
     if len(words) < 3:
-        raise ValueError("names, key type and key expected")
+        raise ValueError("expected host names, a key type and a key")
     hosts, kind, key = words[:3]
     try:
         blob = base64.b64decode(key, validate=True)
     except binascii.Error as error:
-        raise ValueError("the key is not base64") from error
+        raise ValueError("the key is not valid base64") from error
     named = blob[4 : 4 + int.from_bytes(blob[:4], "big")].decode("ascii", "replace")
     if not _TYPE.match(kind) or named != kind:
-        raise ValueError(f"the key is not of the type {kind}")
+        raise ValueError(f"the key does not match its declared type {kind}")
     return _Line(number, marker == "@revoked", hosts, kind, key)
 
 

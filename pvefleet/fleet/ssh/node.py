@@ -98,7 +98,7 @@ class SshNode:
             raise run_failure(self.name, program, error, seconds=timeout, dropped=True) from error
         prepared = request(argv, timeout, sudo=self._by_sudo)
         if not self._sessions.acquire(timeout=self._seconds):
-            busy = NotRunError(f"{SESSIONS} commands are under way already", refused=True)
+            busy = NotRunError(f"{SESSIONS} commands are already running", refused=True)
             raise run_failure(self.name, program, busy, seconds=timeout, dropped=False)
         try:
             answer = _answer(connection, prepared, stdin)

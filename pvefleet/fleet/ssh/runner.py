@@ -121,7 +121,7 @@ class NodeRunner(Remote):  # type: ignore[misc]
             rung = now < grace and self._feeder.bell.wait((patience if now < patience else grace) - now)
             status = _status(channel)
             if not rung and (status is not None or now >= patience):
-                raise OverdueError("no end in sight", status, alive=status is not None or self._answers())
+                raise OverdueError("the command timed out", status, alive=status is not None or self._answers())
             complete = channel.closed
             self._drain(channel)
         self._seconds = time.monotonic() - start
@@ -134,7 +134,7 @@ class NodeRunner(Remote):  # type: ignore[misc]
         if channel is not None:
             return channel
         refused = isinstance(feeder.failure, ChannelException)
-        raise NotRunError(f"no command channel: {feeder.failure or 'no answer'}", refused=refused)
+        raise NotRunError(f"cannot open an SSH channel: {feeder.failure or 'no response'}", refused=refused)
 
     def returncode(self) -> int:
         """The exit status; there is one, or ``wait`` would have raised."""
@@ -164,7 +164,7 @@ class NodeRunner(Remote):  # type: ignore[misc]
             # The error's traceback would keep it all.
             self._stdout.clear()
             self._stderr.clear()
-            raise FloodError("no end to its output")
+            raise FloodError("the output limit was exceeded")
         stream.append(data)
 
     def _judge(self, channel: Channel) -> None:
@@ -174,8 +174,8 @@ class NodeRunner(Remote):  # type: ignore[misc]
         transport = self.context.transport
         transport.join(_SETTLE)
         if transport.is_active() and not channel.event_ready:
-            raise NotRunError("the node refuses to run commands", refused=True)
-        raise LostError("the answer broke off", status)
+            raise NotRunError("sshd refused to run the command", refused=True)
+        raise LostError("the response was incomplete", status)
 
     def _answers(self) -> bool:
         probe = Feeder(self.context.transport, "", b"", _PROBE_SECONDS)

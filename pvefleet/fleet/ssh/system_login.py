@@ -16,9 +16,19 @@ from pathlib import Path
 
 from pvefleet.core.errors import UnreachableReason as Reason
 from pvefleet.core.inventory import GatewayEntry, Inventory, NodeEntry
+from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.addresses import outer_addresses
 from pvefleet.fleet.local import LocalNode
-from pvefleet.fleet.ssh.failures import FINAL, OVERRUN, Failure, Stage, unreachable
+from pvefleet.fleet.ssh.failures import (
+    CONNECTION_REFUSED,
+    FINAL,
+    KEY_REJECTED,
+    OVERRUN,
+    REVOKED_KEY_HINT,
+    Failure,
+    Stage,
+    unreachable,
+)
 from pvefleet.fleet.ssh.known_hosts import HostKey
 from pvefleet.fleet.ssh.openssh import Stop, master_argv, stops
 
@@ -38,14 +48,14 @@ _READY = "debug1: Entering interactive session"
 _SAID = {
     "HOST IDENTIFICATION HAS CHANGED": Failure(
         Reason.HOST_KEY_CHANGED,
-        "shows another host key than the one that it is known by",
-        "if the machine was reinstalled: `fab -H {node} cluster.trust`; otherwise another one answers in its place",
+        "SSH host key does not match the trusted key",
+        f"another host may be using this address. If {{node}} was reinstalled: {PROGRAM} -H {{node}} cluster.trust",
     ),
-    "REVOKED HOST KEY": Failure(Reason.HOST_KEY_CHANGED, "shows a host key that is revoked", "do not log in there"),
-    "Host key verification failed": Failure(Reason.HOST_KEY_UNKNOWN, "its host key is not known here"),
-    "Permission denied (": Failure(Reason.AUTH_REJECTED, "does not accept the key"),
-    "Could not resolve": Failure(Reason.NAME, "does not resolve"),
-    "Connection refused": Failure(Reason.REFUSED, "refuses the connection: no sshd listens there"),
+    "REVOKED HOST KEY": Failure(Reason.HOST_KEY_CHANGED, "SSH host key is revoked", REVOKED_KEY_HINT),
+    "Host key verification failed": Failure(Reason.HOST_KEY_UNKNOWN, "its SSH host key is not trusted yet"),
+    "Permission denied (": KEY_REJECTED,
+    "Could not resolve": Failure(Reason.NAME, "cannot resolve the host name"),
+    "Connection refused": CONNECTION_REFUSED,
     "Connection timed out": OVERRUN[Stage.CONNECTING],
 }
 """What ssh says, and what that means."""
@@ -79,18 +89,18 @@ class Master:
         """Why it has not logged in."""
         if not self.ended.is_set():
             return OVERRUN[self.stage]
-        last = self._said[-1] if self._said else "ssh has ended"
+        last = self._said[-1] if self._said else "ssh exited without a message"
         if self.stage is Stage.GATEWAY:
-            return Failure(Reason.GATEWAY, f"is not reached through its gateway: {next(iter(self._said), last)}")
+            return Failure(Reason.GATEWAY, f"cannot connect through the SSH gateway: {next(iter(self._said), last)}")
         for words, failure in _SAID.items():
             if any(words in line for line in self._said):
                 return failure
         if self.stage is Stage.RESOLVING:
-            return Failure(Reason.NOT_TRIED, f"was not tried: {last}")
+            return Failure(Reason.NOT_TRIED, f"ssh failed before connecting: {last}")
         if self.stage is Stage.CONNECTING:
-            return Failure(Reason.NO_ROUTE, f"cannot be reached from here: {last.rpartition(': ')[2]}")
-        when = "during the" if self.stage is Stage.LOGIN else "before a"
-        return Failure(Reason.CLOSED, f"closes the connection {when} login")
+            return Failure(Reason.NO_ROUTE, f"cannot connect: {last.rpartition(': ')[2]}")
+        when = "during" if self.stage is Stage.LOGIN else "before"
+        return Failure(Reason.CLOSED, f"SSH connection closed {when} authentication")
 
     def _listen(self, heard: Callable[[Master], None]) -> None:
         with self._process as process:
@@ -132,7 +142,7 @@ def log_in(entry: NodeEntry, inventory: Inventory, seconds: float) -> Master:
                 break
         raise unreachable(entry.name, [(one.via, one.failure) for one in tried])
     except OSError as error:
-        raise unreachable(entry.name, [("", Failure(Reason.NOT_TRIED, f"ssh was not started: {error}"))]) from error
+        raise unreachable(entry.name, [("", Failure(Reason.NOT_TRIED, f"cannot start ssh: {error}"))]) from error
     finally:
         for one in running:
             one.close()

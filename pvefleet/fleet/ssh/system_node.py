@@ -54,7 +54,7 @@ class SystemSshNode:
         command = Unanswered(self.name, PurePosixPath(argv[0]).name, timeout)
         master = self._connected(command)
         if not self._sessions.acquire(timeout=self._seconds):
-            raise command.no_session(f"{SESSIONS} commands are under way already")
+            raise command.no_session(f"{SESSIONS} commands are already running")
         try:
             return self._answer(master, command, argv, stdin)
         finally:
@@ -99,7 +99,7 @@ class SystemSshNode:
         try:
             child = Child(through_argv(master.socket, f"{marked} {prepared.line}"), stdin)
         except OSError as error:
-            raise command.no_session(f"ssh was not started: {error.strerror}") from error
+            raise command.no_session(f"cannot start ssh: {error.strerror}") from error
         try:
             if not (child.ends_by(limit) or (not end.search(child.printed) and child.ends_by(limit + KILL_AFTER))):
                 if child.floods:

@@ -55,7 +55,7 @@ def typed_login(text: str) -> Typed:
     try:
         endpoint = parse_endpoint(place, _UNTOLD)
     except ValueError as error:
-        raise UsageError(f"{text!r}: {error}", hint="HOST, HOST:PORT or [IPv6]:PORT") from error
+        raise UsageError(f"{text!r}: {error}", hint="use HOST, HOST:PORT or [IPv6]:PORT") from error
     return Typed(endpoint.host, endpoint.port, user)
 
 
@@ -89,14 +89,14 @@ def _settings(login: Typed, variables: Mapping[str, str], *options: str) -> dict
     """Return every setting with its values in their order."""
     who = ("-l", login.user) if login.user else ()
     try:
-        told = LocalNode("this machine", dict(variables)).run(
+        told = LocalNode("this workstation", dict(variables)).run(
             ("ssh", "-T", *options, *who, "-G", "--", login.host), timeout=_SECONDS
         )
     except NodeError:
         return {}
     if told.exit == 255:
-        said = told.error_text.strip().splitlines() or ["no word why"]
-        raise UsageError(f"ssh does not take its own settings for {login.host}: {said[0]}", hint="mend ~/.ssh/config")
+        said = told.error_text.strip().splitlines() or ["no error message"]
+        raise UsageError(f"ssh rejected its configuration for {login.host}: {said[0]}", hint="correct ~/.ssh/config")
     settings: dict[str, list[str]] = {}
     for line in told.text.splitlines() if told.exit == 0 else ():
         key, _, value = line.partition(" ")
@@ -105,12 +105,12 @@ def _settings(login: Typed, variables: Mapping[str, str], *options: str) -> dict
 
 
 def _jump(host: str, said: Mapping[str, list[str]]) -> Typed | None:
-    hint = "--gateway USER@HOST:PORT names one machine to go through"
+    hint = "specify a single jump host: --gateway USER@HOST:PORT"
     jump = said.get("proxyjump", ["none"])[0]
     if jump == "none":
         if said.get("proxycommand", ["none"])[0] != "none":
-            raise UsageError(f"~/.ssh/config leads to {host} by a ProxyCommand, which is not run here", hint=hint)
+            raise UsageError(f"~/.ssh/config uses a ProxyCommand for {host}, which is not supported", hint=hint)
         return None
     if "," in jump:
-        raise UsageError(f"~/.ssh/config leads to {host} through several machines: {jump}", hint=hint)
+        raise UsageError(f"~/.ssh/config uses several jump hosts for {host}, which is not supported: {jump}", hint=hint)
     return typed_login(jump)

@@ -71,7 +71,7 @@ class Request:
 def request(argv: tuple[str, ...], seconds: float, *, sudo: bool = False) -> Request:
     """Prepare *argv* to run for at most *seconds*, as root by way of *sudo* where the login is another one."""
     if not argv or seconds <= 0:
-        raise ValueError("a command needs a program and a time limit above 0")
+        raise ValueError("a command needs a program and a timeout greater than 0")
     mark = f"<{secrets.token_hex(16)}>"
     limit = f"{max(seconds, _SHORTEST):.3f}"
     wrapped = (*(SUDO if sudo else ()), "/bin/sh", "-c", _OUTER, "pvefleet", limit, _INNER, mark, *argv)
