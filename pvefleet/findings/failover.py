@@ -4,173 +4,183 @@ from pvefleet.findings.kind import Kind
 
 LOST_NODE_LIVES = Kind(
     "FOV-E-0001",
-    "the node lives",
-    "A guest that is started elsewhere while its node still runs it exists twice, with the same address and two "
-    "histories that nobody can merge.",
-    "To empty a node that works: fab guest.migrate. If it is broken, have it off first: fab node.power {subject} off",
+    "the node to fail over is still running",
+    "If a guest is started on another node while its own node still runs it, two instances use the same addresses and "
+    "write different data that cannot be merged.",
+    "To move guests off a working node, use guest.migrate. If the node is faulty, power it off first: "
+    "`pvefleet node.power {subject} off`",
 )
 
 LOST_NODE_NOT_LOOKED_FOR = Kind(
     "FOV-E-0002",
-    "the node was not looked for",
-    "The cluster's nodelist does not have it, or hosts.toml lacks it: it cannot be proven down.",
-    "See why: fab node.evidence {subject}",
+    "the node could not be checked for signs of life",
+    "The node is missing from the corosync nodelist or from hosts.toml, so it cannot be confirmed down.",
+    "Show what is missing: `pvefleet node.evidence {subject}`",
 )
 
 NO_QUORUM = Kind(
     "FOV-E-0003",
-    "no quorum",
-    "Without quorum no configuration can be moved and no guest be started.",
-    "Bring another node back. If none will come: fab cluster.expected {votes}",
+    "the cluster is not quorate",
+    "Without quorum, guest configurations cannot be moved and guests cannot be started.",
+    "Bring another node back online. If that is not possible, lower the expected votes: "
+    "`pvefleet cluster.expected {votes}`",
 )
 
 NODES_DISAGREE = Kind(
     "FOV-E-0004",
-    "the nodes do not agree",
-    "They see different members, or say different things of who owns which guest: the cluster is split, or has "
-    "just come together again and is still comparing.",
-    "Look again in ten seconds; a split has to be mended first: fab cluster.status",
+    "the nodes disagree on membership or guest ownership",
+    "The nodes report different corosync members or different owners for the same guests. The cluster is split, or it "
+    "has just rejoined and pmxcfs is still synchronizing.",
+    "Retry in ten seconds. If the cluster is split, reconnect its partitions first. Check the cluster: "
+    "`pvefleet cluster.status`",
 )
 
 LOSS_TOO_GREAT = Kind(
     "FOV-W-0010",
-    "guest would lose more than is allowed",
-    "The newest copy that can be used is older than rpo_seconds in hosts.toml, or may be: where the node was only "
-    "cut off at first, its guests wrote on until it was off.",
-    "Is its disk still good? Bring it back instead. Do you know when it went off? Add --died 03:10. Or take the "
-    "loss: fab guest.failover {lost} --accept FOV-W-0010:{subject}='why'",
+    "a guest's data loss would exceed the RPO",
+    "The newest usable replica is, or may be, older than rpo_seconds in hosts.toml. If the node was only isolated at "
+    "first, its guests kept writing until it was powered off.",
+    "If the failed node's disks are intact, consider repairing the node instead. If you know when it was powered off, "
+    "add the time, as in --died 03:10. To accept the data loss: "
+    "`pvefleet guest.failover {lost} --accept FOV-W-0010:{subject}='why'`",
     acceptable=True,
 )
 
 COPY_WRITTEN_TO = Kind(
     "FOV-W-0011",
-    "copy was written to",
-    "Somebody has started the guest from this copy, or mounted it. What was written goes when the disks are taken "
-    "back to the copy's own moment.",
-    "Look at the volume first. Then: fab guest.failover {lost} --accept FOV-W-0011:{subject}='why'",
+    "a guest's replica was modified",
+    "The guest was started from this replica, or the replica was mounted. The failover rolls the disks back to the "
+    "replication snapshot, which discards these changes.",
+    "Inspect the replica's volumes first. To discard the changes: "
+    "`pvefleet guest.failover {lost} --accept FOV-W-0011:{subject}='why'`",
     acceptable=True,
 )
 
 NO_ROOM_FOR_GUEST = Kind(
     "FOV-W-0012",
-    "no room for the guest",
-    "The nodes that have a copy lack the memory for all that would go there, or their pool is nearly full.",
-    "Shut down what can wait, or choose with --guests. Or take it all the same: fab guest.failover {lost} --accept "
-    "FOV-W-0012:{subject}='why'",
+    "not enough capacity for a guest",
+    "The nodes that have a replica do not have enough free memory for all the guests that would move to them, or "
+    "their ZFS pool is nearly full.",
+    "Shut down less important guests, or select fewer guests with --guests. To fail over the guest anyway: "
+    "`pvefleet guest.failover {lost} --accept FOV-W-0012:{subject}='why'`",
     acceptable=True,
 )
 
 DEVICE_OF_LOST_NODE = Kind(
     "FOV-W-0013",
-    "guest has a device of its own node",
-    "It does not start elsewhere as it is configured.",
-    "Have it moved and left off, to change it there: fab guest.failover {lost} --accept FOV-W-0013:{subject}='why'",
+    "a guest uses a device of the failed node",
+    "The guest cannot start on another node with its current configuration.",
+    "Move the guest without starting it, and then edit its configuration: "
+    "`pvefleet guest.failover {lost} --accept FOV-W-0013:{subject}='why'`",
     acceptable=True,
 )
 
 HA_DOES_NOTHING = Kind(
     "FOV-W-0014",
-    "guest is under HA, and HA does nothing",
-    "HA would recover it by itself, but is disarmed, has no manager, or has given this guest up: it is disabled "
-    "there, in error, frozen, or finds no node that may run it.",
-    "Bring HA back: fab ha.status. Or have it ignore the guest: fab guest.failover {lost} --accept "
-    "FOV-W-0014:{subject}='why'",
+    "HA is not recovering an HA resource",
+    "HA normally recovers this guest. However, HA is disarmed, no CRM is active, or the HA resource is disabled, in "
+    "the error state, frozen or has no eligible node.",
+    "Check why HA does not act: `pvefleet ha.status`. Or set the HA resource to ignored and fail over the guest "
+    "without HA: `pvefleet guest.failover {lost} --accept FOV-W-0014:{subject}='why'`",
     acceptable=True,
 )
 
 COPIES_OF_DIFFERENT_MOMENTS = Kind(
     "FOV-I-0015",
-    "copies of different moments",
-    "Each guest loses what came after its own copy. An application on several of them may find that they do not "
-    "fit together: an order that the shop knows, and its database does not.",
-    "Look after those that belong together first. The age of each copy: fab replication.status",
+    "the guests' replicas are from different points in time",
+    "Each guest loses the data written after its own last replication. An application that spans several guests may "
+    "become inconsistent: for example, a web shop has an order that is missing from its database.",
+    "After the failover, check first the guests that depend on each other. Show the age of each replica: "
+    "`pvefleet replication.status`",
 )
 
 CONFIGURATION_NAMES_LOST_NODE = Kind(
     "FOV-I-0016",
-    "the configuration names the dead node",
-    "Backup jobs of that node, storages and rules for it stay as they are: they follow no guest.",
-    "Where it matters before the node is back, change it by hand. The commands are in: fab cluster.remove {subject} "
-    "--dead --plan",
+    "the cluster configuration still refers to the failed node",
+    "A failover does not change backup jobs, storages or HA rules that refer to the failed node.",
+    "Edit any entry that is needed before the node returns. The commands are listed by: "
+    "`pvefleet cluster.remove {subject} --dead --plan`",
 )
 
 WRITES_NOBODY_ELSE_HAS = Kind(
     "FOV-W-0020",
-    "a node has writes of the guest that nobody else has",
-    "The guest ran there until that node was away. A new copy to it, and so a migration to it as well, replaces "
-    "its old disks with all that is on them.",
-    "Add --accept FOV-W-0020:{subject}='why' to give them up; or keep them first: fab guest.salvage --node {node} "
-    "--guests {subject}",
+    "a node has unreplicated data of a guest",
+    "The guest ran on this node until the node failed. The next replication to the node, including the one that "
+    "starts a migration, overwrites the old disks and their unreplicated data.",
+    "To discard the data, add --accept FOV-W-0020:{subject}='why'. To keep the data, rename the old disks first: "
+    "`pvefleet guest.salvage --node {node} --guests {subject}`",
     acceptable=True,
     singly=True,
 )
 
 COPY_AFTER_LOSS = Kind(
     "FOV-W-0021",
-    "copy is dated after its node was lost",
-    "The node's clock was ahead, and its copies are dated by it: they are older than they look, and by how much is "
-    "not known.",
-    "The target's own clock may be right, and every run logs in there (journalctl -u ssh). To take the loss: fab "
-    "guest.failover {lost} --accept FOV-W-0021:{subject}='why'",
+    "a replica's timestamp is later than the node's failure",
+    "The failed node's clock was ahead, and replication snapshots are named by that clock. The replicas are older "
+    "than their timestamps suggest, by an unknown amount.",
+    "Each replication run logs in to the target node, so look up the time of the last login on the target: "
+    "`journalctl -u ssh`. To accept the data loss: "
+    "`pvefleet guest.failover {lost} --accept FOV-W-0021:{subject}='why'`",
     acceptable=True,
 )
 
 NO_ROOM_FOR_NEWEST_COPY = Kind(
     "FOV-W-0022",
-    "no room for the guest's newest copy",
-    "Another node has room, and a copy that is much older: everything written in between would be lost.",
-    "Make room where the newest copy is, or have it run there all the same: --to that node, with --accept "
-    "FOV-W-0012:{subject}='why'. To take the older copy: fab guest.failover {lost} --accept "
-    "FOV-W-0022:{subject}='why'",
+    "the node with a guest's newest replica has no capacity",
+    "Another node has capacity, but its replica is much older. All data written between the two replicas would be "
+    "lost.",
+    "Free up capacity on the node with the newest replica, or use that node anyway with --to NODE --accept "
+    "FOV-W-0012:{subject}='why'. To use the older replica: "
+    "`pvefleet guest.failover {lost} --accept FOV-W-0022:{subject}='why'`",
     acceptable=True,
 )
 
 NODE_MAY_HAVE_RUN_ON = Kind(
     "FOV-I-0023",
-    "the node may have run on after it was lost",
-    "The others know when they lost it. If it was only cut off, its guests wrote on until somebody switched it "
-    "off, and that is lost as well.",
-    "Do you know when it went off? Add that, such as --died 03:10, and what is lost is counted to that minute: fab "
-    "guest.failover {subject} --plan",
+    "the node may have kept running after it left the cluster",
+    "The other nodes only know when the node left the corosync membership. If it was isolated rather than down, its "
+    "guests kept writing until it was powered off, and that data is lost as well.",
+    "If you know when the node was powered off, add the time, as in --died 03:10, to calculate the data loss up to "
+    "that minute: `pvefleet guest.failover {subject} --plan`",
 )
 
 MEMBER_UNREAD = Kind(
     "FOV-W-0024",
-    "a member was not read",
-    "It is in the cluster and does not answer us. It may run one of the guests already, or have a newer copy than "
-    "the one that would be taken.",
-    "See why: fab cluster.nodes. By its console, qm list says what runs there. To go on without that: fab "
-    "guest.failover {lost} --accept FOV-W-0024:{subject}='why'",
+    "a cluster member is unreachable",
+    "The node is a corosync member but does not respond over SSH. It may already be running one of the guests, or "
+    "have a newer replica than the one in the plan.",
+    "Check why the node is unreachable: `pvefleet cluster.nodes`. List its VMs on its console: `qm list`. To continue "
+    "without the node: `pvefleet guest.failover {lost} --accept FOV-W-0024:{subject}='why'`",
     acceptable=True,
 )
 
 DISKS_OF_DIFFERENT_MOMENTS = Kind(
     "FOV-W-0025",
-    "disks of different moments",
-    "What is on shared storage has everything that the guest wrote, and its copy lacks the last of it. A database "
-    "or a volume group that lies on both does not fit together any more.",
-    "Know what is on which disk. If they have nothing to do with each other: fab guest.failover {lost} --accept "
-    "FOV-W-0025:{subject}='why'",
+    "a guest's disks are from different points in time",
+    "The guest's disks on shared storage are current, but its replicated disks lack the latest writes. A database or "
+    "volume group that spans both kinds of disk becomes inconsistent.",
+    "Check which data is on each disk. If the disks are independent of each other: "
+    "`pvefleet guest.failover {lost} --accept FOV-W-0025:{subject}='why'`",
     acceptable=True,
 )
 
 TARGET_NOT_VERIFIED = Kind(
     "FOV-W-0026",
     "it is unknown whether a node can run the guest",
-    "A source on the node timed out, failed or is missing from the recording, so the guest's requirements could not "
-    "be checked there. This does not mean that the guest cannot move. If the ZFS replicas of a node were not read, "
-    "that node may hold a newer replica than the one in the plan.",
+    "A query on the node timed out, failed or is missing from the recording, so the guest's requirements could not be "
+    "checked on that node. This does not mean that the guest cannot move. If the node's ZFS replicas could not be "
+    "read, the node may hold a newer replica than the one in the plan.",
     "Run the command again, or add --accept FOV-W-0026:{subject}='why' to move the guests without the check. To find "
-    "out why the source fails: fab cluster.check",
+    "out why the query fails: `pvefleet cluster.check`",
     acceptable=True,
 )
 
 MIGRATION_NOT_PLANNED = Kind(
     "FOV-E-0027",
-    "a source that the migration depends on was not read",
-    "Without this source it is unknown whether the guest can leave its node safely. The guest is neither migrated "
-    "nor shut down.",
-    "Run the command again. If the source stays unreadable, check the nodes: fab cluster.status",
+    "information required for a migration could not be read",
+    "Without this information it is unknown whether the guest can leave its node safely. The guest is neither "
+    "migrated nor shut down.",
+    "Run the command again. If the read fails again, check the nodes: `pvefleet cluster.status`",
 )
 
 FILE_MISSING_ON_TARGET = Kind(
@@ -178,7 +188,7 @@ FILE_MISSING_ON_TARGET = Kind(
     "a file that the guest needs is missing on the target",
     "The guest does not start without its hookscript, its cloud-init snippets and the sources of its lxc.mount.entry "
     "lines. Replication does not copy them.",
-    "Put the file on the target and run the command again. To move the guest and leave it stopped: fab "
-    "guest.failover {lost} --accept FOV-W-0028:{subject}='why'",
+    "Put the file on the target and run the command again. To move the guest and leave it stopped: "
+    "`pvefleet guest.failover {lost} --accept FOV-W-0028:{subject}='why'`",
     acceptable=True,
 )

@@ -4,54 +4,58 @@ from pvefleet.findings.kind import Kind
 
 SITE_NODE_SILENT = Kind(
     "SIT-W-0001",
-    "a node does not answer",
-    "Whether it is on, and what runs there, is not known. It is left as it is.",
-    "Make it reachable, or accept that it is left out. How far it is proven to be down: fab node.evidence {subject}",
+    "a node is unreachable",
+    "It is unknown whether the node is powered on and which guests it is running. The run skips this node.",
+    "Restore access to the node, or accept this finding to skip the node. Check whether the node is confirmed down: "
+    "`pvefleet node.evidence {subject}`",
     acceptable=True,
 )
 
 SITE_AT_WORK = Kind(
     "SIT-E-0002",
-    "tasks are under way",
-    "A backup, a migration or another task would be cut off in the middle. What it works on is locked, and could not "
+    "tasks are still running",
+    "The shutdown would interrupt a backup, a migration or another task. A guest that such a task has locked cannot "
     "be shut down.",
-    "Wait for its end, or stop it. On {subject}: pvenode task list --source active",
+    "Wait for the tasks to finish, or stop them. List the active tasks on {subject}: "
+    "`pvenode task list --source active`",
 )
 
 SITE_GUEST_LOCKED = Kind(
     "SIT-E-0003",
-    "a guest that runs is locked",
-    "Nothing works on it: a task was cut off, and has left its lock. Proxmox VE does not shut it down.",
-    "Take the lock off: fab snapshot.unlock {subject}",
+    "a running guest has a stale lock",
+    "An interrupted task left its lock on the guest. Proxmox VE does not shut down a locked guest.",
+    "Remove the lock: `pvefleet snapshot.unlock {subject}`",
 )
 
 SITE_HA_GAVE_UP = Kind(
     "SIT-W-0004",
-    "HA has given a guest up",
-    "It is in error: once HA is armed again, nobody starts it.",
-    "Mend it before, or accept that it stays off afterwards: fab explain HAV-E-0003",
+    "an HA resource is in the error state",
+    "HA does not start a resource in the error state, so the guest stays stopped after the cluster is started again.",
+    "Recover the HA resource first, or accept that the guest stays stopped. Show how to recover it: "
+    "`pvefleet explain HAV-E-0003`",
     acceptable=True,
 )
 
 SITE_HA_FROZEN = Kind(
     "SIT-E-0005",
-    "HA is disarmed, and its guests are frozen",
-    "Nobody could shut them down: orders for them go to HA, and are lost.",
-    "Arm it first; it is disarmed in another way then: fab ha.arm",
+    "HA is disarmed in freeze mode",
+    "The HA guests cannot be shut down: shutdown requests are passed to HA, which does not process them while it is "
+    "frozen.",
+    "The shutdown disarms HA in ignore mode by itself. Arm HA first: `pvefleet ha.arm`",
 )
 
 SITE_NOT_RECORDED = Kind(
     "SIT-I-0006",
-    "no shutdown of this cluster is recorded",
-    "Which guests ran before is not known. Those that are to start with their node are started: onboot: 1.",
-    "Which guests there are, and what they do: fab guest.list",
+    "no cluster shutdown is recorded",
+    "It is unknown which guests were running before. Only the guests with onboot: 1 are started.",
+    "List the guests and their states: `pvefleet guest.list`",
 )
 
 SITE_CEPH_UNWELL = Kind(
     "SIT-W-0007",
-    "Ceph is not well",
-    "It does not answer, or some of its data has fewer copies than it should. Whatever fails while it is off and on "
-    "again comes on top.",
-    "Let it come well first. What it lacks, on {subject}: ceph health detail",
+    "Ceph is not healthy",
+    "Ceph does not respond, or some of its data is degraded. Any failure during the shutdown or the next start would "
+    "reduce the redundancy further.",
+    "Wait until Ceph is healthy. Show the details on {subject}: `ceph health detail`",
     acceptable=True,
 )
