@@ -89,13 +89,13 @@ def power_on_findings(facts: ClusterFacts) -> Iterator[Finding]:
         if guests:
             vmids = listed([str(guest.job.guest) for guest in guests])
             noun = "guest" if len(guests) == 1 else "guests"
-            message = f"powering {node.name} on would overwrite the unreplicated data of {noun} {vmids}"
+            message = f"powering on {node.name} would overwrite the unreplicated data of {noun} {vmids}"
             yield POWER_ON_OVERWRITES_DATA.finding(node.name, message, [overwrite_cause(guest) for guest in guests])
 
 
 def overwrite_cause(guest: DisplacedGuest) -> str:
     """Describe what would overwrite the guest's old volumes."""
-    causes = [] if guest.job.disabled else [f"job {guest.job.id} is enabled"]
+    causes = [] if guest.job.disabled else [f"replication job {guest.job.id} is enabled"]
     if guest.fails_back:
         causes.append("HA would fail the guest back, which replicates even with a disabled job")
     return f"guest {guest.job.guest} is now on {guest.owner}: {', and '.join(causes)}"

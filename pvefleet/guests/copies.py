@@ -51,7 +51,7 @@ class Copy:
     written: tuple[str, ...] = ()
 
 
-NONE = Copy("it has no copy")
+NONE = Copy("no replica of the guest's disks")
 
 
 def copy_of(disks: Sequence[LocalDisk], pool: Pool, *, left: bool = False) -> Copy:
@@ -65,11 +65,11 @@ def copy_of(disks: Sequence[LocalDisk], pool: Pool, *, left: bool = False) -> Co
     datasets = pool.datasets
     missing = [disk.key for disk in disks if disk.dataset not in datasets]
     if missing:
-        return NONE if len(missing) == len(disks) else Copy(f"its copy lacks {', '.join(missing)}")
+        return NONE if len(missing) == len(disks) else Copy(f"the replica is missing disk {', '.join(missing)}")
     held = [pool.snapshots.get(disk.dataset, ()) for disk in disks]
     latest = latest_common([{one.name for one in snapshots} for snapshots in held])
     if latest is None:
-        return Copy("no moment is common to all disks of its copy")
+        return Copy("the replica's disks have no replication snapshot in common")
     moment, snapshot = latest
     behind, written = [], []
     for disk, snapshots in zip(disks, held, strict=True):
@@ -97,15 +97,21 @@ def stale(guest: Needs, pool: Pool) -> Iterator[str]:
     for name in guest.snapshots:
         remove = f"{program} delsnapshot {guest.vmid} {name} --force 1"
         if any(all(one.name != name for one in pool.snapshots.get(disk.dataset, ())) for disk in guest.disks):
-            yield f"snapshot {name} came after the copy: {remove}"
+            yield f"snapshot {name} was taken after the last replication and is not in the replica; delete it: {remove}"
         elif name in memories and memories[name] not in pool.datasets:
-            yield f"snapshot {name} has lost its memory, and cannot be gone back to: {remove}"
+            yield (
+                f"snapshot {name} cannot be rolled back because its RAM state is not in the replica; delete it: "
+                f"{remove}"
+            )
     for disk in guest.disks:
         found = pool.datasets.get(disk.dataset)
         if found and found.volsize and disk.size and bytes_of(disk.size) not in (None, found.volsize):
             rescan = "qm disk rescan" if guest.type == "qemu" else "pct rescan"
             size = f"{found.volsize / 2**30:g}G"
-            yield f"{disk.key} was resized after the copy, which is of {size}: {rescan} --vmid {guest.vmid}"
+            yield (
+                f"{disk.key} was resized after the last replication, and the replica has {size}; update the "
+                f"configuration: {rescan} --vmid {guest.vmid}"
+            )
 
 
 @lru_cache(maxsize=1024)

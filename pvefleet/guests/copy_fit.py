@@ -42,9 +42,12 @@ def unsendable(datasets: Iterable[str], source: tuple[str, Pool], target: tuple[
         return ""
     for (node, pool), does in ((source, "cannot send it"), (target, "may store it unencrypted")):
         if not pool.version:
-            return f"{name} is encrypted, and which {_PACKAGE} {node} has was not seen"
+            return f"ZFS volume {name} is encrypted, and the version of {_PACKAGE} on {node} is unknown"
         if numbers(pool.version) < _SINCE:
-            return f"{name} is encrypted, and {node} {does} before {_PACKAGE} 9.1.3: it has {pool.version}"
+            return (
+                f"ZFS volume {name} is encrypted, and {node} {does}: {_PACKAGE} 9.1.3 is required, but {pool.version} "
+                "is installed"
+            )
     return ""
 
 
@@ -67,7 +70,7 @@ def overwritten(facts: ClusterFacts, copy: JobPlace) -> Iterator[Finding]:
     if last:
         yield from last
     elif found is None:
-        yield _unknown(copy, "the guest's configuration or a pool was not read")
+        yield _unknown(copy, "the guest's configuration or a ZFS pool could not be read")
     else:
         yield from _losses(copy, found)
 
@@ -111,27 +114,27 @@ class _RoomForCopies:
         conf, storages = self._view.configs.get(copy.guest), self._view.storages
         if conf is None or storages is None:
             unread = "storage.cfg" if storages is None else f"the configuration of guest {copy.guest}"
-            yield _unknown(copy, f"{unread} was not read")
+            yield _unknown(copy, f"{unread} could not be read")
             return
         volumes_of_guest = replicated_volumes(copy.guest, conf, storages)
         yield from volume_findings(self._view, copy.guest, [copy.job], volumes_of_guest)
         volumes = copied_volumes(copy.guest, conf, storages)
         if not volumes:
-            message = f"guest {copy.guest} has no volume on local ZFS to copy"
+            message = f"guest {copy.guest} has no volume on local ZFS to replicate"
             change = config_command(self._view, copy.guest)
             yield NOTHING_TO_COPY.finding(str(copy.guest), message, node=copy.owner, change=change)
             return
         used = sorted({name.partition(":")[0] for name in volumes})
         missing = [why for storage in used if (why := self._missing(copy.target, storages[storage]))]
         if missing:
-            message = f"{copy.job} cannot copy to {copy.target}: {missing[0]}"
+            message = f"job {copy.job} cannot replicate to {copy.target}: {missing[0]}"
             yield TARGET_WITHOUT_STORAGE.finding(copy.target, message, missing)
             return
         last = tuple(last_copy.findings(self._facts, ((copy.guest, copy.target),), overwritten=True))
         ours, theirs = self._pools.get(copy.owner), self._pools.get(copy.target)
         if ours is None or theirs is None:
             unread = copy.owner if ours is None else copy.target
-            yield from last or (_unknown(copy, f"the pools of {unread} were not read"),)
+            yield from last or (_unknown(copy, f"the ZFS pools of {unread} could not be read"),)
             return
         if why := unsendable(volumes.values(), (copy.owner, ours), (copy.target, theirs)):
             yield ENCRYPTED_NOT_SENDABLE.finding(copy.job, why, source=copy.owner, target=copy.target)
@@ -145,11 +148,13 @@ class _RoomForCopies:
     def _missing(self, target: str, storage: Storage) -> str:
         """Return why a node cannot take what is on *storage*; empty where it can, or was not read."""
         if storage.disabled or (storage.nodes and self._pve_names.get(target, target) not in storage.nodes):
-            return f"storage {storage.id} is not used on {target}"
+            return f"storage {storage.id} is not enabled on {target}"
         if target in self._without_zfs:
             return f"{target} has no ZFS"
         pool, root = self._pools.get(target), storage.get("pool") or ""
-        return f"{target} has no {root} (storage {storage.id})" if pool and root not in pool.datasets else ""
+        return (
+            f"{target} has no ZFS dataset {root} (storage {storage.id})" if pool and root not in pool.datasets else ""
+        )
 
     def room(self) -> Iterator[Finding]:
         """Yield the pools that cannot take all the copies that are to come to them."""
@@ -157,15 +162,18 @@ class _RoomForCopies:
             left = self._pools[target].datasets[root].available
             whole = sum(used for _, used in needs)
             if whole > left:
-                evidence = [f"{job}: {size(used)}" for job, used in needs]
-                message = f"{root} on {target} has {size(left)} left, and {size(whole)} would come"
+                evidence = [f"job {job}: {size(used)}" for job, used in needs]
+                message = f"ZFS pool {root} on {target} has {size(left)} free, but the new replicas need {size(whole)}"
                 yield COPIES_DO_NOT_FIT.finding(target, message, evidence)
 
 
 def _strangers(copy: JobPlace, found: Iterable[Tail]) -> Iterator[Finding]:
     others = [tail for tail in found if tail.stranger]
     if others:
-        message = f"{copy.target} has another {others[0].dataset}: it shares no snapshot with that of {copy.owner}"
+        message = (
+            f"{copy.target} already has a volume {others[0].dataset} that has no snapshot in common with the volume "
+            f"on {copy.owner}"
+        )
         evidence = [f"{tail.dataset}: {', '.join(tail.snapshots) or 'no snapshot'}" for tail in others]
         root, _, name = others[0].dataset.rpartition("/")
         yield TARGET_HAS_OTHER_VOLUME.finding(
@@ -176,7 +184,7 @@ def _strangers(copy: JobPlace, found: Iterable[Tail]) -> Iterator[Finding]:
 def _losses(copy: JobPlace, found: Iterable[Tail]) -> Iterator[Finding]:
     lost = [tail for tail in found if not tail.stranger]
     if lost:
-        message = f"the next run of {copy.job} takes away what only {copy.target} has"
+        message = f"the next run of replication job {copy.job} would overwrite data that exists only on {copy.target}"
         evidence = [_loss(tail) for tail in lost]
         yield RUN_TAKES_DATA_AWAY.finding(copy.job, message, evidence, node=copy.target, guest=copy.guest)
 
@@ -188,4 +196,5 @@ def _loss(tail: Tail) -> str:
 
 
 def _unknown(copy: JobPlace, why: str) -> Finding:
-    return COPY_MAY_NOT_WORK.finding(copy.job, f"whether {copy.job} can copy to {copy.target} is not known: {why}")
+    message = f"cannot check whether job {copy.job} can replicate to {copy.target}: {why}"
+    return COPY_MAY_NOT_WORK.finding(copy.job, message)

@@ -102,7 +102,7 @@ def doubt_findings(doubts: Mapping[int, Iterable[Doubt]], *, report: bool = Fals
         for doubt in guest_doubts:
             guests[doubt.node].add(vmid)
             sources[doubt.node].add(doubt.source)
-    fix = "Run the command again. If the node stays slow, check it: fab cluster.check" if report else ""
+    fix = "Run the command again. If the node is still slow, check it: `pvefleet cluster.check`" if report else ""
     for node, vmids in sorted(guests.items()):
         named = ", ".join(map(str, sorted(vmids)[:_MAX_NAMED]))
         more = f" and {len(vmids) - _MAX_NAMED} more" if len(vmids) > _MAX_NAMED else ""

@@ -69,7 +69,7 @@ def guest_findings(
     known = {guest.vmid: guest.node for guest in inventory.guests}
     for vmid, names in inventory.twice:
         if vmid in numbers:
-            message = f"guest {vmid} runs on {' and '.join(names)}"
+            message = f"guest {vmid} is running on {' and '.join(names)} at the same time"
             # What the cluster's own list says is the likelier one to stay.
             owner, other = sorted(names, key=lambda name: name != known.get(vmid))[:2]
             yield RUNS_ON_SEVERAL_NODES.finding(
@@ -78,25 +78,25 @@ def guest_findings(
     outside = {machine.name: HOW[machine.standing] for machine in inventory.machines}
     for vmid, name in inventory.ghosts:
         if vmid in numbers and name in outside:
-            message = f"guest {vmid} of {known[vmid]} runs on {name}, which {outside[name]}"
-            evidence = [f"{name} runs it, {known[vmid]} can start it as well"]
+            message = f"guest {vmid} belongs to {known[vmid]} but is running on {name}, which {outside[name]}"
+            evidence = [f"{name} is running the guest, and {known[vmid]} can start a second instance"]
             stop = _stop(facts, vmid, name)
             yield OUTSIDER_RUNS_GUEST.finding(str(vmid), message, evidence, node=name, stop=stop)
         elif vmid in numbers or vmid not in known:
-            has = f"{known[vmid]} has" if vmid in known else "nobody has"
-            message = f"guest {vmid} runs on {name} without its configuration, which {has}"
+            where = f"is on {known[vmid]}" if vmid in known else "does not exist on any node"
+            message = f"guest {vmid} is running on {name}, but its configuration {where}"
             stop = _stop(facts, vmid, name)
             yield RUNS_WITHOUT_CONF.finding(str(vmid), message, views.get(vmid, ()), node=name, stop=stop)
     for dispute in inventory.owners:
         if dispute.apart and dispute.vmid in numbers:
-            message = f"nodes do not agree who owns guest {dispute.vmid}"
+            message = f"the nodes disagree on which node owns guest {dispute.vmid}"
             yield OWNER_DISPUTED.finding(str(dispute.vmid), message, dispute.views)
     for guest in chosen:
         yield from _misread(guest)
         yield from _lock(guest)
         yield from _half_made(guest)
         if guest.looked_for:
-            message = f"guest {guest.vmid} of {guest.node} has no configuration"
+            message = f"guest {guest.vmid} on {guest.node} has no configuration file"
             yield GUEST_WITHOUT_CONF.finding(str(guest.vmid), message)
     yield from _unread(chosen)
     yield from _of_no_node(members, chosen)
@@ -117,10 +117,9 @@ def of_machines(outside: Sequence[Guest], *, lists: bool = False) -> Iterator[Fi
         theirs = [guest for guest in outside if guest.node == name]
         how = HOW[standing] if standing else ""
         if lists:
-            are = "is" if len(theirs) == 1 else "are"
-            message = f"{name} {how}: {count(len(theirs), 'guest')} there {are} its own"
+            message = f"{name} {how}; it has {count(len(theirs), 'guest')} that the cluster does not manage"
         else:
-            message = f"left out, because {name} {how}: {_numbers([guest.vmid for guest in theirs])}"
+            message = f"guests skipped because {name} {how}: {_numbers([guest.vmid for guest in theirs])}"
         yield GUESTS_OUTSIDE_CLUSTER.finding(name, message, [_named(guest) for guest in theirs[:_LISTED]])
 
 
@@ -134,7 +133,7 @@ def without_node(chosen: Sequence[Guest]) -> Iterator[Finding]:
     for name, standing in dict.fromkeys((guest.node, guest.outside) for guest in chosen):
         how = HOW[standing] if standing else ""
         vmids = [guest.vmid for guest in chosen if guest.node == name]
-        yield GUESTS_LEFT_OUT_OUTSIDE.finding(name, f"left out, because {name} {how}: {_numbers(vmids)}")
+        yield GUESTS_LEFT_OUT_OUTSIDE.finding(name, f"guests skipped because {name} {how}: {_numbers(vmids)}")
 
 
 def left_out(facts: ClusterFacts, selection: Selection) -> Iterator[Finding]:
@@ -146,8 +145,8 @@ def left_out(facts: ClusterFacts, selection: Selection) -> Iterator[Finding]:
         guests = count(len({vmid for vmid, _ in selection.unsure}), "guest")
         yield GUESTS_LEFT_OUT_UNKNOWN.finding(
             facts.cluster or "cluster",
-            f"{guests} left out, because nobody could say what the selector asks of them",
-            [f"{term}: not known of {_numbers(sorted(vmids))}" for term, vmids in by_term.items()],
+            f"{guests} skipped because the properties that the selector uses could not be read",
+            [f"{term}: unknown for {_numbers(sorted(vmids))}" for term, vmids in by_term.items()],
         )
 
 
@@ -157,13 +156,13 @@ _FOLDERS = {"qemu": "qemu-server", "lxc": "lxc"}
 def _misread(guest: Guest) -> Iterator[Finding]:
     odd = guest.conf.odd if guest.conf else ()
     name = f"{_FOLDERS[guest.type]}/{guest.vmid}.conf"
-    path, file = f"{name} of {guest.node}", f"/etc/pve/{name}"
+    path, file = f"{name} on {guest.node}", f"/etc/pve/{name}"
     if guest.problem:
-        message = f"the configuration of guest {guest.vmid} is not understood"
+        message = f"the configuration of guest {guest.vmid} could not be parsed"
         evidence = [f"{path}, {guest.problem}"]
         yield GUEST_CONF_NOT_UNDERSTOOD.finding(str(guest.vmid), message, evidence, node=guest.node, file=file)
     if odd:
-        message = f"Proxmox VE passes over {count(len(odd), 'line')} of the configuration of guest {guest.vmid}"
+        message = f"Proxmox VE ignores {count(len(odd), 'invalid line')} in the configuration of guest {guest.vmid}"
         lines = [f"{path}, line {one.line}: {one.text.strip()[:_EXCERPT]!r}" for one in odd[:_LISTED]]
         yield GUEST_CONF_NOT_UNDERSTOOD.finding(str(guest.vmid), message, lines, node=guest.node, file=file)
 
@@ -176,12 +175,14 @@ def _lock(guest: Guest) -> Iterator[Finding]:
     if lock in _OF_SNAPSHOTS and _unfinished(guest):
         return
     if guest.at_work is None and not guest.owner_down:
-        message = f"guest {guest.vmid} is locked ({lock}), perhaps rightly"
+        message = f"guest {guest.vmid} is locked ({lock}), and it is unknown whether the task is still running"
         yield LOCK_MAY_BE_IN_USE.finding(str(guest.vmid), message, node=guest.node)
         return
-    why = f"{guest.node} is down" if guest.owner_down else f"no task on {guest.node} works on it"
-    message = f"guest {guest.vmid} is locked ({lock}), and {why}"
-    fix = "Once {node} is back: fab snapshot.unlock {subject}" if guest.owner_down else ""
+    why = f"{guest.node} is down" if guest.owner_down else f"no task is running for it on {guest.node}"
+    message = f"guest {guest.vmid} is locked ({lock}), but {why}"
+    fix = (
+        "When {node} is back online, remove the lock: `pvefleet snapshot.unlock {subject}`" if guest.owner_down else ""
+    )
     yield LOCK_LEFT_BEHIND.finding(str(guest.vmid), message, fix=fix, node=guest.node)
 
 
@@ -194,16 +195,18 @@ def _half_made(guest: Guest) -> Iterator[Finding]:
         subject = f"{guest.vmid}/{one.name}"
         evidence = [f"snapstate: {one.snapstate}", *([f"lock: {guest.lock}"] if guest.lock else [])]
         if guest.at_work is None and not guest.owner_down:
-            message = f"snapshot {subject} is not whole, perhaps still in work"
+            message = f"snapshot {one.name} of guest {guest.vmid} is incomplete; its task may still be running"
             yield SNAPSHOT_MAYBE_HALF_MADE.finding(
                 subject, message, evidence, guest=guest.vmid, snapshot=one.name, node=guest.node
             )
         elif not guest.at_work:
-            why = f"{guest.node} is down" if guest.owner_down else f"no task on {guest.node} works on it"
-            message = f"snapshot {subject} is half made, and {why}"
-            once = f"Once {guest.node} is back" if guest.owner_down else "What works on the guest is looked at first"
-            unlock = "fab snapshot.unlock {guest} && " if guest.lock else ""
-            fix = f"{once}: {unlock}fab snapshot.delete {{guest}} {{snapshot}}"
+            why = f"{guest.node} is down" if guest.owner_down else f"no task is running for it on {guest.node}"
+            message = f"snapshot {one.name} of guest {guest.vmid} is incomplete, and {why}"
+            advice = "Delete the snapshot (the command first checks that no task is using the guest)"
+            if guest.owner_down:
+                advice = f"When {guest.node} is back online, delete the snapshot"
+            unlock = "pvefleet snapshot.unlock {guest} && " if guest.lock else ""
+            fix = f"{advice}: `{unlock}pvefleet snapshot.delete {{guest}} {{snapshot}}`"
             yield SNAPSHOT_HALF_MADE.finding(subject, message, evidence, fix=fix, guest=guest.vmid, snapshot=one.name)
 
 
@@ -213,7 +216,7 @@ def _unread(chosen: Sequence[Guest]) -> Iterator[Finding]:
         if not guest.config_from and not guest.looked_for:
             by_node[guest.node].append(guest.vmid)
     for node, vmids in by_node.items():
-        message = f"the configuration of {count(len(vmids), 'guest')} of {node} was not read"
+        message = f"the configuration of {count(len(vmids), 'guest')} on {node} could not be read"
         yield GUEST_CONFS_UNREAD.finding(node, message, [_numbers(vmids)])
 
 
@@ -227,7 +230,7 @@ def _of_no_node(members: Membership, chosen: Sequence[Guest]) -> Iterator[Findin
             how = HOW[guest.outside] if guest.outside else "is not in the cluster"
             by_node[guest.node, how].append(guest.vmid)
     for (node, how), vmids in by_node.items():
-        message = f"{count(len(vmids), 'guest')} in the name of {node}, which {how}"
+        message = f"{node} {how}, but still owns {count(len(vmids), 'guest')}"
         yield GUESTS_OF_FORMER_NODE.finding(node, message, [_numbers(vmids)])
 
 
@@ -237,13 +240,13 @@ def _differing(cluster: str, inventory: GuestInventory, numbers: Collection[int]
     changed = [one for one in inventory.copies if not one.apart and one.vmid in numbers]
     if apart:
         guests = count(len(apart), "guest")
-        message = f"the configuration of {guests} differs between sides that do not see each other"
+        message = f"the configuration of {guests} differs between the cluster's partitions"
         yield GUEST_CONFS_DIFFER.finding(cluster, message, [line for one in apart for line in one.views])
     if moved or changed:
         lines = [f"{one.vmid}: {'; '.join(one.views)}" for one in moved]
         lines += [line for one in changed for line in one.views]
         guests = count(len({one.vmid for one in moved + changed}), "guest")
-        yield GUESTS_CHANGED_MEANWHILE.finding(cluster, f"{guests} changed while the nodes were read", lines)
+        yield GUESTS_CHANGED_MEANWHILE.finding(cluster, f"{guests} changed while the nodes were being read", lines)
 
 
 def _numbers(vmids: Sequence[int]) -> str:

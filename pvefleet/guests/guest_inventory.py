@@ -237,7 +237,7 @@ class _Resolver:
             if any(conf is not first and conf != first for conf in views.values()):
                 differ = [name for name, conf in views.items() if conf != first]
                 same = [name for name, conf in views.items() if conf == first]
-                line = f"{vmid}: the copy of {', '.join(differ)} is not that of {', '.join(same)}"
+                line = f"guest {vmid}: the configuration on {', '.join(differ)} differs from that on {', '.join(same)}"
                 yield Dispute(vmid, self._apart(views), (line,))
 
     def _apart(self, views: Mapping[str, object]) -> bool:
@@ -249,7 +249,7 @@ class _Resolver:
         return any(one != firsts[0] for one in firsts[1:])
 
     def _said(self, place: _Place | None) -> str:
-        return f"{place[1]} guest of {self._aliases.get(place[0], place[0])}" if place else "no such guest"
+        return f"{place[1]} guest owned by {self._aliases.get(place[0], place[0])}" if place else "no such guest"
 
     def _running(self) -> Iterator[tuple[int, tuple[str, ...]]]:
         """Yield what runs and where. A guest that a task works on is passed over: one that moves runs on both ends."""

@@ -72,7 +72,7 @@ def choose(facts: ClusterFacts, selector: Selector, on: Sequence[str] = (), *, l
         guests = tuple(guest for guest in inventory.guests if guest.vmid in wanted)
         here = tuple(guest for guest in guests if not on or guest.node in on)
         if guests and not here and selector.text != EVERYBODY and not (lists and beyond):
-            raise UsageError(f"none of the guests that {selector.text!r} selects is on {', '.join(on)}")
+            raise UsageError(f"none of the guests selected by {selector.text!r} is on {', '.join(on)}")
         guests = here
     findings = (
         *reading_findings(facts, members),
@@ -86,8 +86,8 @@ def choose(facts: ClusterFacts, selector: Selector, on: Sequence[str] = (), *, l
 
 def _only_outside(error: SelectorError, guest: Guest) -> SelectorError:
     how = HOW[guest.outside] if guest.outside else ""
-    hint = f"-H {guest.node} means the guests there"
-    return SelectorError(f"{error.message} in the cluster; {guest.node} has one, and {how}", hint=hint)
+    hint = f"to select the guests on {guest.node}, pass -H {guest.node}"
+    return SelectorError(f"{error.message} in the cluster; {guest.node} has a matching guest, but {how}", hint=hint)
 
 
 def outside(facts: ClusterFacts, selector: Selector, inventory: GuestInventory, on: Sequence[str]) -> tuple[Guest, ...]:

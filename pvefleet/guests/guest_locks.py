@@ -27,7 +27,7 @@ lock=$(sed -n '/^\\[/q; s/^lock: //p' "$conf")
 refuse() {{ echo "$1"; exit {REFUSED}; }}
 for one; do
   [ "$one" = "$lock" ] || continue
-  tasks=$({LIVE_TASKS}) || refuse "the tasks that run were not read"
+  tasks=$({LIVE_TASKS}) || refuse "the list of running tasks could not be read"
   tasks=$(echo "$tasks" | grep -vE ':({"|".join(sorted(CONSOLES))}):')
   many=no
   case $lock in
@@ -36,16 +36,16 @@ for one; do
     ! grep -q '^\\[vzdump]' "$conf" || many=yes
     [ -z "${{own:-}}" ] || [ -z "$(sed -n "/^\\[$own]/,/^\\[/s/^snapstate: //p" "$conf")" ] || many=no ;;
   mounted)
-    ! mountpoint -q "/var/lib/lxc/$id/rootfs" || refuse "the disks of $id are mounted: pct unmount $id" ;;
+    ! mountpoint -q "/var/lib/lxc/$id/rootfs" || refuse "CT $id is mounted; unmount it first: pct unmount $id" ;;
   clone) many=clone ;;
   create)
     many=clone
-    ! pgrep -f "qm importovf $id( |\\$)" >/dev/null || refuse "qm importovf works on $id" ;;
+    ! pgrep -f "qm importovf $id( |\\$)" >/dev/null || refuse "qm importovf is still running for VM $id" ;;
   fstrim)
-    ! pgrep -f "pct fstrim $id( |\\$)" >/dev/null || refuse "pct fstrim works on $id" ;;
+    ! pgrep -f "pct fstrim $id( |\\$)" >/dev/null || refuse "pct fstrim is still running for CT $id" ;;
   esac
   case $many:$lock:$tasks in
-  *":$id:"* | yes:*:vzdump::* | clone:*:qmclone:* | clone:*:vzclone:*) refuse "a task works on $id" ;;
+  *":$id:"* | yes:*:vzdump::* | clone:*:qmclone:* | clone:*:vzclone:*) refuse "a task is still using guest $id" ;;
   esac
   "$program" unlock "$id"
 done

@@ -17,7 +17,7 @@ from pvefleet.guests.guest_inventory import CLONES, CONSOLES, OF_CLONES, held_by
 
 WORDS = {"qemu": "VM", "lxc": "CT"}
 """What Proxmox VE calls a guest of each type."""
-_HALF = {"prepare": "the snapshot is half made", "delete": "the snapshot is half deleted"}
+_HALF = {"prepare": "the snapshot was only partially created", "delete": "the snapshot was only partially deleted"}
 _PASSES = re.compile(
     r"is locked|can't lock file|got timeout|got lock request timeout|guest migration lock|dataset is busy"
     r"|no quorum|'/etc/pve/|Unable to load access control list"
@@ -59,15 +59,17 @@ def free(facts: ClusterFacts, *, node: str, vmid: int, but: tuple[str, ...] = ()
     guest = marked(facts, node=node, vmid=vmid)
     if guest is None:
         seen = any(one.marks and one.marks.guests.value is not None for one in facts.seen if one.name == node)
-        return lost(f"guest {vmid} is not on {node} any more") if seen else unmet(f"the guests of {node} were not read")
+        if not seen:
+            return unmet(f"the guests on {node} could not be read")
+        return lost(f"guest {vmid} is no longer on {node}")
     name = f"{WORDS[guest.type]} {vmid}"
     if guest.conf is None:
-        return lost(f"the configuration of {name} is not understood: {guest.problem}")
+        return lost(f"the configuration of {name} could not be parsed: {guest.problem}")
     lock = guest.conf.get("lock")
     if lock and workers(facts, guest):
         return unmet(f"{name} is locked ({lock})")
     if lock and lock not in but:
-        return lost(f"{name} is locked ({lock}), and nothing works on it")
+        return lost(f"{name} is locked ({lock}), but no task is running for it")
     return unmet(f"{name} is being replicated") if vmid in _index(facts).syncing else MET
 
 
@@ -88,12 +90,12 @@ def has_snapshot(facts: ClusterFacts, *, node: str, vmid: int, name: str) -> Ver
     """Does the guest have that snapshot, and is it whole? A lock says nothing of that: what comes later locks too."""
     guest = marked(facts, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
-        return unmet(f"guest {vmid} was not seen on {node}")
+        return unmet(f"the configuration of guest {vmid} could not be read on {node}")
     state = _snapstate(guest, name)
     if state is None:
         return unmet(f"{WORDS[guest.type]} {vmid} has no snapshot {name}")
     if state:
-        return unmet(f"the snapshot {name} of {WORDS[guest.type]} {vmid} is not whole")
+        return unmet(f"snapshot {name} of {WORDS[guest.type]} {vmid} is incomplete")
     return MET
 
 
@@ -101,16 +103,16 @@ def lacks_snapshot(facts: ClusterFacts, *, node: str, vmid: int, name: str) -> V
     """Is it seen that the guest has no such snapshot any more?"""
     guest = marked(facts, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
-        return unmet(f"guest {vmid} was not seen on {node}")
+        return unmet(f"the configuration of guest {vmid} could not be read on {node}")
     there = _snapstate(guest, name) is not None
-    return unmet(f"{WORDS[guest.type]} {vmid} still has the snapshot {name}") if there else MET
+    return unmet(f"{WORDS[guest.type]} {vmid} still has snapshot {name}") if there else MET
 
 
 def unlocked(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
     """Is it seen that the guest has no lock?"""
     guest = marked(facts, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
-        return unmet(f"guest {vmid} was not seen on {node}")
+        return unmet(f"the configuration of guest {vmid} could not be read on {node}")
     lock = guest.conf.get("lock")
     return unmet(f"{WORDS[guest.type]} {vmid} is locked ({lock})") if lock else MET
 
@@ -126,17 +128,18 @@ def went_well(facts: ClusterFacts, *, node: str, vmid: int, task: str, name: str
         # One that has ended well is gone; so is one whose start was cut off.
         as_before = lacks_snapshot if takes else has_snapshot
         if idle(facts, node=node, task=task).met and as_before(facts, node=node, vmid=vmid, name=name).met:
-            return Verdict(False, f"{task} has not begun on {node}", final=True, undone=True, passes=True, twice=True)
+            why = f"task {task} did not start on {node}"
+            return Verdict(False, why, final=True, undone=True, passes=True, twice=True)
         return MET
     if not found.failure:
-        return unmet(found.said or "it waits for its turn")
+        return unmet(found.said or "the task is queued")
     again = passes(found.failure)
     guest = marked(facts, node=node, vmid=vmid)
     if guest is not None and guest.conf is not None and not _snapstate(guest, name):
         return lost(found.failure, undone=True, passes=again)
     lock = guest.conf.get("lock") if guest and guest.conf else None
     half = _HALF.get(_snapstate(guest, name) or "") if guest else None
-    left = f"the lock {lock} is left" if lock else half
+    left = f"the guest remains locked ({lock})" if lock else half
     return lost(f"{found.failure}; {left}" if left else found.failure, passes=again)
 
 

@@ -277,17 +277,17 @@ def _is_written(key: str, disk: str) -> bool:
 
 def _bound(volume: Volume) -> str:
     if volume.name.startswith("/"):
-        return f"{volume.key} is {volume.name} of its own node"
+        return f"{volume.key} uses the host path {volume.name}"
     if volume.left_out:
-        return f"{volume.key} is left out of replication"
-    return f"{volume.key} is on {volume.name.partition(':')[0]}, not on ZFS"
+        return f"disk {volume.key} is excluded from replication (replicate=0)"
+    return f"disk {volume.key} is on local storage {volume.name.partition(':')[0]}, which is not ZFS"
 
 
 def _device(key: str, value: str) -> Iterator[str]:
     if key == "vmstate":
-        yield "it is hibernated, and its memory is on its own node"
+        yield "the VM is hibernated, and its RAM state is stored on its current node"
     elif words_of(value)[0].removeprefix("host=").lower() not in _EMULATED:
-        yield f"{key} is a device of its own node"
+        yield f"{key} is a passed-through host device"
 
 
 def _memories(conf: GuestConf, storages: Mapping[str, Storage]) -> Iterator[tuple[str, str]]:

@@ -122,7 +122,7 @@ def _verdict(found: Sequence[Deviation]) -> Verdict:
     ordered = sorted(found, key=lambda deviation: deviation.outlook)
     reasons = [deviation.reason for deviation in ordered[:_MAX_EXPLAINED]]
     if others := ordered[_MAX_EXPLAINED:]:
-        reasons.append(f"also not as planned: {listed([deviation.promise.label for deviation in others])}")
+        reasons.append(f"also not in the planned state: {listed([deviation.promise.label for deviation in others])}")
     worst = ordered[0].outlook
     return Verdict(False, "; ".join(reasons), final=worst <= Outlook.AT_REST, twice=worst is Outlook.AT_REST)
 

@@ -10,6 +10,7 @@ from enum import IntEnum
 from pvefleet.cluster.ha_view import ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.status import GuestState
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_tasks import GuestTask
 from pvefleet.guests.guest_inventory import Guest, guest_inventory
@@ -140,13 +141,13 @@ class _Observer:
         if outlook is not Outlook.HA_ERROR and (active_task or outlook is Outlook.IN_TRANSITION):
             retrying = any(failure.age < _RETRY_SECONDS for failure in failures)
             outlook = Outlook.UNDECIDED if retrying else Outlook.IN_TRANSITION
-        details = [f"a process of the guest runs on {', '.join(strays)}"] if strays else []
+        details = [f"a process of the guest is running on {', '.join(strays)}"] if strays else []
         details += filter(None, (ha_state, active_task, *map(_quote, failures)))
         if known and owner not in self._tasks_read:
             details.append(f"the task logs of {owner} could not be read")
         reason = f"{observed} ({'; '.join(details)})" if details else observed
         if outlook is Outlook.HA_ERROR:
-            reason += f". To recover it: fab ha.recover {promise.vmid}"
+            reason += f". To recover the HA resource: {PROGRAM} ha.recover {promise.vmid}"
         return Deviation(promise, outlook, reason)
 
     def _failed_tasks(self, vmid: int) -> list[_FinishedTask]:

@@ -124,12 +124,12 @@ def _risks(
         for name in sorted(used[node.name]):
             row, more = rows.get(name), coming.get((node.name, name), 0)
             if read is None or (row and row.status == "inactive"):
-                why = f"it is not known how full the storage {name} is"
-                seen = "pvesm status gave no answer" if read is None else "inactive"
+                why = f"the usage of storage {name} is unknown"
+                seen = "pvesm status returned no result" if read is None else "the storage is inactive"
                 found[node.name, name] = _Risk(STORAGE_ROOM_UNKNOWN, why, seen)
             elif row and row.total and (full := 100.0 * (1 - (row.available - more / 1024) / row.total)) > percent:
-                word, saved = ("would be", f" with {more / _GIB:.1f} GiB for memory") if more else ("is", "")
-                why = f"the storage {name} {word} fuller than {percent:g} %"
+                word, saved = ("would be", f" including {more / _GIB:.1f} GiB of RAM state") if more else ("is", "")
+                why = f"storage {name} {word} more than {percent:g} % full"
                 found[node.name, name] = _Risk(STORAGE_NEARLY_FULL, why, f"{full:.0f} % full{saved}")
     return found
 

@@ -75,7 +75,7 @@ def copies_spare(facts: ClusterFacts, *, jobs: Collection[str]) -> Verdict:
     """Does every guest keep its data, if these jobs go with their copies?"""
     seen = view(facts)
     if seen.file is None:
-        return unmet("replication.cfg was not read")
+        return unmet("replication.cfg could not be read")
     return nothing_last(facts, going=copies_of(seen, jobs))
 
 
@@ -123,7 +123,10 @@ class _Ground:
     def loss(self, vmid: int, node: str, going: Collection[str], *, overwritten: bool) -> Finding | None:
         """Return why *node* may not lose what it has of a guest, where all of *going* do; None where it may."""
         if self.view.guests is None:
-            message = f"whether {node} has the last data of guest {vmid} is not known"
+            message = (
+                f"cannot check whether {node} has the last copy of the data of guest {vmid}: the guest list could not "
+                "be read"
+            )
             return LAST_COPY_WOULD_GO.finding(str(vmid), message)
         owner = self.view.node_of(vmid)
         pool, disks = self.pools.get(node), self.disks(vmid)
@@ -137,7 +140,7 @@ class _Ground:
                 continue
             theirs = self.pools.get(other)
             if theirs is None:
-                lacks = "was not read"
+                lacks = "could not be read"
             elif other == owner:
                 lacks = self._lacks_own(stake, theirs, overwritten)
             else:
@@ -147,18 +150,21 @@ class _Ground:
             why[other] = lacks
         evidence = [f"{name} {lacks}" for name, lacks in why.items()]
         if silent := [name for name in (node, *why) if name not in self.pools]:
-            message = f"{node} may have the last data of guest {vmid}: {', '.join(silent)} has to answer first"
+            message = (
+                f"{node} may have the last copy of the data of guest {vmid}: {', '.join(silent)} could not be read"
+            )
         else:
-            message = f"{node} has the last data of guest {vmid}: {owner} {why.get(owner, 'goes, too')}"
+            cause = why.get(owner, "would lose its copy as well")
+            message = f"{node} has the last copy of the data of guest {vmid}: {owner} {cause}"
         return LAST_COPY_WOULD_GO.finding(str(vmid), message, evidence)
 
     def _lacks_own(self, stake: _Stake, theirs: Pool, overwritten: bool) -> str:
         """Return why the guest's own node does not have what would be lost; empty where it has."""
         needed = stake.disks if stake.mine is None else stake.mine
         if needed is None:
-            return "did not say which disks the guest has"
+            return "did not report the guest's disks"
         if missing := [name for name in sorted(needed) if name not in theirs.datasets]:
-            return f"does not have {', '.join(missing)}"
+            return f"does not have volume {', '.join(missing)}"
         if stake.pool is None:
             return self._may_lag(theirs, needed, overwritten)
         conf = self.view.configs.get(stake.vmid)
@@ -168,12 +174,12 @@ class _Ground:
             if {one.guid for one in theirs.snapshots.get(name, ())}.isdisjoint(one.guid for one in ours):
                 if overwritten:
                     continue
-                return f"has another {name}: no snapshot of it is in both"
+                return f"has a different volume named {name}, with no snapshot in common"
             newest = max(theirs.snapshots[name], key=lambda one: one.txg)
             behind = max(one.created for one in ours) - newest.created
             # One that was taken back to a snapshot is meant to be as old as that.
             if behind > MUCH_OLDER and newest.name != parent:
-                return f"has {name} as it was {span(behind)} before"
+                return f"has a version of {name} that is {span(behind)} older"
         return ""
 
     def _may_lag(self, theirs: Pool, disks: frozenset[str], overwritten: bool) -> str:
@@ -182,7 +188,7 @@ class _Ground:
         Nothing can be sent on top of anything from disks that have no snapshot.
         """
         if not overwritten:
-            return "may have others, or older ones"
+            return "may have different or older disks"
         newest = [max((one.created for one in theirs.snapshots.get(name, ())), default=None) for name in disks]
         ages = [self.view.clock - one for one in newest if one is not None]
         return f"has disks whose last snapshot is {span(max(ages))} old" if max(ages, default=0) > MUCH_OLDER else ""
@@ -198,18 +204,18 @@ def _lacks_copy(stake: _Stake, theirs: Pool) -> str:
     """Return why another node has no copy that could stand in for what would be lost; empty where it has."""
     disks = (stake.disks or frozenset()) | (stake.mine or frozenset())
     if not disks <= theirs.datasets.keys():
-        return "has a copy that is not whole" if disks & theirs.datasets.keys() else "has no copy"
+        return "has an incomplete replica" if disks & theirs.datasets.keys() else "has no replica"
     moment = _moment(theirs, disks)
     if moment is None:
-        return "has disks that are of no one moment"
+        return "has a replica whose disks have no replication snapshot in common"
     if stake.pool is None:
-        return "has a copy that may be older"
+        return "has a replica that may be older"
     for name in filter(stake.is_copy, stake.mine or ()):
         known = {one.guid for one in theirs.snapshots.get(name, ())}
         if known.isdisjoint(one.guid for one in stake.pool.snapshots[name]):
-            return f"has another {name}"
+            return f"has a different volume named {name}"
     behind = (_moment(stake.pool, stake.mine or ()) or 0) - moment
-    return f"has a copy that is {span(behind)} older" if behind > 0 else ""
+    return f"has a replica that is {span(behind)} older" if behind > 0 else ""
 
 
 def _moment(pool: Pool, names: Collection[str]) -> int | None:

@@ -132,17 +132,20 @@ def lost_disk_findings(
     """
     for one in lost:
         age, best = one.age(view), one.copies[0]
-        evidence = [f"not on {one.node}: {', '.join(one.missing)}"]
-        evidence += [f"{one.node} has no pool {pool}: if it is only not imported, zpool import" for pool in one.unseen]
+        evidence = [f"missing on {one.node}: {', '.join(one.missing)}"]
+        evidence += [
+            f"{one.node} has no ZFS pool {pool}; check with zpool import whether it can be imported"
+            for pool in one.unseen
+        ]
         for copy in one.copies:
-            old = "incomplete, or of no one moment"
+            old = "incomplete, or its disks have no replication snapshot in common"
             if copy.moment is not None:
                 old = f"{span(view.owners[copy.node].clock - copy.moment)} old"
-            evidence.append(f"copy on {copy.node}: {old}")
+            evidence.append(f"replica on {copy.node}: {old}")
         if one.vmid in failing:
             evidence.append(failing[one.vmid])
-        how = "is all there is of it"
+        left = f"only an incomplete replica remains on {best.node}"
         if age is not None:
-            how = f"is {span(age)} old, and the {'newest' if len(one.copies) > 1 else 'last'} there is"
-        message = f"{one.node} does not have the disks of guest {one.vmid}: the copy on {best.node} {how}"
+            left = f"the {'newest' if len(one.copies) > 1 else 'only'} replica is on {best.node} and is {span(age)} old"
+        message = f"the disks of guest {one.vmid} are missing on {one.node}: {left}"
         yield DISKS_GONE_COPIES_LEFT.finding(str(one.vmid), message, evidence, node=best.node)

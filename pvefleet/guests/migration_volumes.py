@@ -13,6 +13,7 @@ from functools import lru_cache
 
 from parsers.guest_conf import GuestConf, Options
 from parsers.storage_cfg import Storage
+from pvefleet.core.program import PROGRAM
 from pvefleet.guests.copies import bytes_of
 from pvefleet.guests.fit import Doubt, Obstacle
 from pvefleet.guests.replication_cover import REPLICABLE, dataset_of, is_shared, words_of
@@ -137,21 +138,21 @@ def _is_drive(key: str) -> bool:
 def _obstacle(guest: MigratingGuest, volume: _Volume, storages: Mapping[str, Storage], there: TargetNode) -> str:
     """Return why a volume keeps its guest; empty where it does not."""
     key, name = volume.key, volume.name
-    eject = f": qm set {guest.vmid} --{key} none,media=cdrom" if volume.attached else ""
+    eject = f"; eject it: qm set {guest.vmid} --{key} none,media=cdrom" if volume.attached else ""
     if name.startswith("/"):
         bound = not volume.shared and (guest.type == "qemu" or volume.attached)
-        return f"{key} is {name} of its own node" if bound else _unreplicated(guest, volume, name)
+        return f"{key} uses the host path {name}" if bound else _unreplicated(guest, volume, name)
     if name == "cdrom":
-        return f"{key} is a drive of its own node{eject}"
+        return f"{key} uses the disc in the host's CD/DVD drive{eject}"
     storage = storages.get(name.partition(":")[0])
     if storage is None:
         return ""
     if there.storages is not None and storage.id not in there.storages:
-        return f"{key} is on {storage.id}, which does not work on {there.name}"
+        return f"{key} is on storage {storage.id}, which is not active on {there.name}"
     if is_shared(storage):
         return ""
     if volume.medium and not _CLOUD_INIT.search(name):
-        return f"{key} holds an ISO of its own node, with which it does not migrate{eject}"
+        return f"{key} holds an ISO image on local storage, which blocks migration{eject}"
     return _local(guest, volume, storage, there.name)
 
 
@@ -159,16 +160,16 @@ def _local(guest: MigratingGuest, volume: _Volume, storage: Storage, target: str
     """Return why a volume on a storage of its own node cannot be sent."""
     key, name, kind = volume.key, volume.name, storage.type
     if kind not in _TYPES:
-        return f"{key} is on {storage.id}, and {kind} does not migrate"
+        return f"disk {key} is on storage {storage.id}, whose type {kind} does not support migration"
     if base := _BASE.search(name):
-        return f"{key} is a linked clone of {base[1]}, and goes nowhere without it"
+        return f"disk {key} is a linked clone of {base[1]} and cannot be migrated without this base image"
     if volume.medium or volume.memory:
         return ""
     owner = _OWNER.match(name.rpartition("/")[2].rpartition(":")[2])
     if owner and int(owner[1]) != guest.vmid:
-        return f"{key} belongs to guest {owner[1]}"
+        return f"disk {key} belongs to guest {owner[1]}"
     if guest.clones:
-        return f"{', '.join(map(str, guest.clones))} are linked clones of it"
+        return f"the template has linked clones on local storage: {', '.join(map(str, guest.clones))}"
     if kind != REPLICABLE and (why := _unreplicated(guest, volume, storage.id)):
         return why
     return _snapshots(guest, volume, storage, target)
@@ -179,14 +180,14 @@ def _snapshots(guest: MigratingGuest, volume: _Volume, storage: Storage, target:
     key, kind, qcow2 = volume.key, storage.type, volume.name.endswith(".qcow2")
     comes_whole = not (guest.job and volume.replicated and kind == REPLICABLE)
     if volume.snapshots and guest.type == "qemu" and guest.running and comes_whole:
-        way = f", or first fab replication.create {guest.vmid} {target}" if kind == REPLICABLE else ""
-        return f"it has snapshots, with which {key} does not go live: shut it down{way}"
+        way = f", or replicate it: {PROGRAM} replication.create {guest.vmid} {target}" if kind == REPLICABLE else ""
+        return f"local disk {key} has snapshots, which blocks live migration; shut down the VM first{way}"
     chain = (storage.get("snapshot-as-volume-chain") or "0").lower() not in _OFF
     kept = kind in (REPLICABLE, "btrfs") or (guest.type == "qemu" and qcow2 and not chain)
     if volume.snapshots and not kept:
-        return f"{key} on {storage.id} cannot take its snapshots along"
+        return f"disk {key} has snapshots, which cannot be migrated from storage {storage.id}"
     if kind == "lvm" and qcow2 and not (guest.running and volume.attached):
-        return f"{key} is qcow2 on LVM, which goes only with a machine that runs"
+        return f"disk {key} is qcow2 on LVM, which can only be migrated while attached to a running VM"
     return ""
 
 
@@ -194,4 +195,7 @@ def _unreplicated(guest: MigratingGuest, volume: _Volume, where: str) -> str:
     """Return that a volume makes every run of the job fail with which the migration begins."""
     if not (guest.job and volume.replicated):
         return ""
-    return f"{volume.key} is on {where}, not on ZFS, and fails its job {guest.job}: replicate=0 leaves it out"
+    return (
+        f"disk {volume.key} is on {where}, which is not ZFS, so replication job {guest.job} fails; exclude the disk "
+        "with replicate=0"
+    )

@@ -64,7 +64,7 @@ def can_recover(facts: ClusterFacts, guest: Guest, node: str, *, starts: bool = 
     if wanted.disks and view(facts).file is None:
         reasons.append(Doubt(node, "replication.cfg", essential=True))
     elif wanted.disks and (job is None or job.remove_job):
-        reasons.append(Obstacle(f"{node} has no copy of its disks"))
+        reasons.append(Obstacle(f"{node} has no replica of the guest's disks"))
     return Fit.of((*reasons, *can_start(wanted, target_node(facts, node)).reasons))
 
 
@@ -181,7 +181,7 @@ def _node_reasons(guest: Needs, node: TargetNode) -> _Reasons:
     if guest.cpus > node.machinery.cpus:
         yield Obstacle(f"the VM has {guest.cpus} vCPUs, but {node.name} has only {node.machinery.cpus} CPUs")
     if lacking := guest.flags - node.machinery.flags:
-        yield Obstacle(f"the CPUs of {node.name} lack {_names(lacking)}")
+        yield Obstacle(f"the CPU of {node.name} lacks flags that the VM's CPU type requires: {_names(lacking)}")
 
 
 def _mapping_reasons(mapped: Iterable[Mapped], node: TargetNode) -> _Reasons:
@@ -189,7 +189,7 @@ def _mapping_reasons(mapped: Iterable[Mapped], node: TargetNode) -> _Reasons:
         if node.mapped is None:
             yield Doubt(node.name, "/etc/pve/mapping", Need.DEVICE)
         elif (device.kind, device.name) not in node.mapped:
-            why = f"{device.key} is the mapped device {device.name}, which {node.name} does not have"
+            why = f"{device.key} uses the resource mapping {device.name}, which has no device on {node.name}"
             yield Obstacle(why, Need.DEVICE)
 
 
@@ -225,15 +225,16 @@ def _device_reasons(vm: MigratingGuest, target: TargetNode, *, by_ha: bool) -> _
     yield from (Obstacle(why, Need.DEVICE) for why in own)
     yield from _mapping_reasons(mapped, target)
     if vm.conf.get("ivshmem") and (vm.running or not by_ha):
-        yield Obstacle("ivshmem is shared memory of its own node, which does not migrate", Need.DEVICE)
+        yield Obstacle("the VM uses inter-VM shared memory (ivshmem), which blocks migration", Need.DEVICE)
     if not vm.running:
         return
     for key, _ in vm.conf.options:
         if key in _MEMORY_ENCRYPTION:
-            yield Obstacle(f"{key} binds its memory to its processor: shut it down first")
+            yield Obstacle(f"memory encryption ({key}) blocks live migration; shut down the VM first")
     for device in mapped:
         if target.mapped is not None and target.mapped.get((device.kind, device.name)) is False:
-            yield Obstacle(f"{device.key} is a mapped device that does not go live: shut it down first", Need.DEVICE)
+            why = f"mapped device {device.key} does not support live migration; shut down the VM first"
+            yield Obstacle(why, Need.DEVICE)
 
 
 def _live_reasons(vm: MigratingGuest, source: TargetNode, target: TargetNode) -> _Reasons:
@@ -244,7 +245,9 @@ def _live_reasons(vm: MigratingGuest, source: TargetNode, target: TargetNode) ->
     elif cpu in _HOST_CPU_TYPES and source.machinery and target.machinery:
         here, there = source.machinery.model, target.machinery.model
         if here and there and here != there:
-            yield Obstacle(f"cpu: {cpu}, and {target.name} has another processor: {there}, not {here}")
+            yield Obstacle(
+                f"the VM has CPU type {cpu}, and {target.name} has a different CPU: {there} instead of {here}"
+            )
     machine = (source.qemu.running.get(vm.vmid) if source.qemu else None) or pinned_version(
         vm.conf.get("machine") or ""
     )

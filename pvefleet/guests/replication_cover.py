@@ -207,18 +207,19 @@ def volume_findings(
     blocking = [volume for volume in volumes if not volume.replicable and not volume.left_out]
     if blocking:
         evidence = [
-            f"{volume.key}: {volume.name}" + (f"; no storage is called {volume.missing}" if volume.missing else "")
+            f"{volume.key}: {volume.name}" + (f"; storage {volume.missing} does not exist" if volume.missing else "")
             for volume in blocking
         ]
-        message = f"guest {vmid} ({names}) has volumes that are not on local ZFS"
+        message = f"guest {vmid} (job {names}) has volumes that cannot be replicated because they are not on local ZFS"
         snapshot = blocking[0].snapshot
-        fix = f"A snapshot alone names it: fab snapshot.delete {{subject}} {snapshot}" if snapshot else ""
+        advice = "Only a snapshot refers to the volume. Delete the snapshot"
+        fix = f"{advice}: `pvefleet snapshot.delete {{subject}} {snapshot}`" if snapshot else ""
         change = _move_command(view, vmid, blocking[0]) or config_command(view, vmid)
         yield VOLUME_NOT_REPLICABLE.finding(str(vmid), message, evidence, fix=fix, node=node, change=change)
     left_out = [volume for volume in volumes if volume.left_out]
     if left_out:
         evidence = [f"{volume.key}: {volume.name}, replicate=0" for volume in left_out]
-        message = f"the copies of guest {vmid} ({names}) lack volumes"
+        message = f"guest {vmid} (job {names}) has volumes that are excluded from replication"
         yield COPY_LACKS_VOLUME.finding(str(vmid), message, evidence, node=node, change=config_command(view, vmid))
 
 
@@ -257,13 +258,13 @@ def _without(
         if copied and vmid not in replicated and not template and (view.guests is None or vmid in view.guests):
             bare.append(vmid)
     if bare:
-        message = f"on local ZFS without a replication job: {count(len(bare), 'guest')}"
+        message = f"no replication job for {count(len(bare), 'guest')} on local ZFS"
         evidence = [
             f"{vmid} {view.names.get(vmid, '')}".rstrip() + (f" on {view.node_of(vmid)}" if view.guests else "")
             for vmid in bare
         ]
         guest, target = next(((vmid, to) for vmid in bare if (to := _target(view, vmid, volumes[vmid]))), (bare[0], ""))
-        fix = "" if target else "No other node was seen to have the storage. Who is there: fab cluster.nodes"
+        fix = "" if target else "No other reachable node has this storage. Check the nodes: `pvefleet cluster.nodes`"
         yield NOT_REPLICATED.finding(subject, message, evidence, fix=fix, guest=guest, node=target)
 
 
@@ -302,9 +303,9 @@ def _ha(
         copies = {job.target for job in jobs[vmid]}
         empty = sorted(allowed - copies - {owner})
         if empty:
-            message = f"HA may move {sid} to {', '.join(empty)}, where no copy of it is"
-            evidence = [f"its copies are on {', '.join(sorted(copies))}"]
-            evidence += [f"HA may start it on {', '.join(sorted(allowed))}"]
+            message = f"HA may move {sid} to a node that has no replica of its disks: {', '.join(empty)}"
+            evidence = [f"{sid} is replicated to {', '.join(sorted(copies))}"]
+            evidence += [f"HA may start {sid} on {', '.join(sorted(allowed))}"]
             # One that was read is there to take it.
             node = next((name for name in empty if name in view.owners), empty[0])
             yield HA_NODE_WITHOUT_COPY.finding(sid, message, evidence, guest=vmid, node=node)

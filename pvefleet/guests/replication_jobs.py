@@ -12,11 +12,12 @@ from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.replication_view import ReplicationView, schedule_of
 from pvefleet.guests.snapshot_disks import view
 
-_NOT_SEEN = "no node with quorum gave its copy of replication.cfg"
+_NOT_SEEN = "replication.cfg could not be read on any quorate node"
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,16 +62,16 @@ def job_called(view: ReplicationView, job: str) -> ReplicationJob:
     found = _job(view, job)
     if found is None:
         names = ", ".join(one.id for one in view.jobs[:12]) or "none"
-        raise UsageError(f"there is no replication job {job!r}", hint=f"jobs: {names}")
+        raise UsageError(f"replication job {job!r} does not exist", hint=f"existing jobs: {names}")
     return found
 
 
 def owner_of(view: ReplicationView, guest: int) -> str:
     """Return the node that a guest is on, which runs its jobs; an error where there is no such guest, or none seen."""
     if view.guests is None:
-        raise Refused("no node gave the list of guests")
+        raise Refused("the guest list could not be read on any node")
     if guest not in view.guests:
-        raise UsageError(f"there is no guest {guest}", hint="fab guest.list shows them")
+        raise UsageError(f"guest {guest} does not exist", hint=f"list the guests: {PROGRAM} guest.list")
     return view.guests[guest][0]
 
 
@@ -100,7 +101,7 @@ def disabled(facts: ClusterFacts, *, job: str) -> Verdict:
     if view is None:
         return unmet(_NOT_SEEN)
     found = _job(view, job)
-    return MET if found is None or found.disabled else unmet(f"{job} is enabled")
+    return MET if found is None or found.disabled else unmet(f"replication job {job} is enabled")
 
 
 def enabled(facts: ClusterFacts, *, job: str) -> Verdict:
@@ -110,8 +111,8 @@ def enabled(facts: ClusterFacts, *, job: str) -> Verdict:
         return unmet(_NOT_SEEN)
     found = _job(view, job)
     if found is None:
-        return unmet(f"there is no job {job}")
-    return unmet(f"{job} is disabled") if found.disabled else MET
+        return unmet(f"replication job {job} does not exist")
+    return unmet(f"replication job {job} is disabled") if found.disabled else MET
 
 
 def is_set(facts: ClusterFacts, *, job: str, target: str, settings: JobSettings) -> Verdict:
@@ -121,11 +122,11 @@ def is_set(facts: ClusterFacts, *, job: str, target: str, settings: JobSettings)
         return unmet(_NOT_SEEN)
     found = _job(view, job)
     if found is None:
-        return unmet(f"there is no job {job}")
+        return unmet(f"replication job {job} does not exist")
     if copies_to(view, found) != target:
-        return unmet(f"{job} copies to {found.target}")
+        return unmet(f"replication job {job} has a different target: {found.target}")
     seen = settings_of(found)
-    return MET if seen == settings else unmet(f"{job} is set otherwise: {_words(seen)}")
+    return MET if seen == settings else unmet(f"replication job {job} has different settings: {_words(seen)}")
 
 
 def absent(facts: ClusterFacts, *, jobs: tuple[str, ...]) -> Verdict:
@@ -139,7 +140,7 @@ def absent(facts: ClusterFacts, *, jobs: tuple[str, ...]) -> Verdict:
     owner = view.owners.get(view.node_of(found.guest))
     state = owner.states.get((found.guest, copies_to(view, found))) if owner and owner.states else None
     failed = f": {state.error.splitlines()[0]}" if state and state.fail_count and state.error else ""
-    return unmet(f"{found.id} is still there{failed}")
+    return unmet(f"replication job {found.id} still exists{failed}")
 
 
 def removing(facts: ClusterFacts, *, jobs: tuple[str, ...], how: str) -> Verdict:
@@ -148,7 +149,7 @@ def removing(facts: ClusterFacts, *, jobs: tuple[str, ...], how: str) -> Verdict
     if view is None:
         return unmet(_NOT_SEEN)
     found = next((one for one in view.jobs if one.id in jobs and one.remove_job != how), None)
-    return unmet(f"{found.id} is not marked for removal") if found else MET
+    return unmet(f"replication job {found.id} is not marked for removal") if found else MET
 
 
 def _job(view: ReplicationView, job: str) -> ReplicationJob | None:
@@ -156,5 +157,5 @@ def _job(view: ReplicationView, job: str) -> ReplicationJob | None:
 
 
 def _words(settings: JobSettings) -> str:
-    rate = "no limit" if settings.rate is None else f"{settings.rate:g} MB/s"
+    rate = "no rate limit" if settings.rate is None else f"{settings.rate:g} MB/s"
     return f"{settings.schedule}, {rate}, {'disabled' if settings.disabled else 'enabled'}"

@@ -29,7 +29,10 @@ _MOST_ID = 999_999_999
 EVERYBODY = "@all"
 _WORDS = (EVERYBODY, "@running", "@stopped")
 _GROUPS = ("@node-", "@tag-", "@pool-")
-HINT = "100, 100-120, web01, web*, @all, @running, @stopped, @node-X, @tag-X, @pool-X; a leading - excludes"
+HINT = (
+    "select guests with 100, 100-120, web01, web*, @all, @running, @stopped, @node-X, @tag-X or @pool-X; a leading - "
+    "excludes guests"
+)
 
 
 class TermKind(StrEnum):
@@ -128,10 +131,11 @@ class SelectorError(UsageError):
 def parse(text: str) -> Selector:
     """Return the selector that *text* writes down. One of exclusions alone is an error."""
     if not text.strip():
-        raise SelectorError("the selector of guests is empty", hint=HINT)
+        raise SelectorError("the guest selector is empty", hint=HINT)
     terms = tuple(_term(piece.strip(), text) for piece in text.split(","))
     if all(term.excludes for term in terms):
-        raise SelectorError(f"{text!r} only excludes: nothing is selected", hint=f"for example: @all,{text.strip()}")
+        message = f"guest selector {text!r} has only exclusions and selects no guest"
+        raise SelectorError(message, hint=f"for example: @all,{text.strip()}")
     return Selector(text, terms)
 
 
@@ -144,7 +148,7 @@ def _term(piece: str, text: str) -> Term:
     excludes = piece.startswith("-")
     body = piece[1:] if excludes else piece
     if not body:
-        raise SelectorError(f"a term of {text!r} is empty", hint=HINT)
+        raise SelectorError(f"guest selector {text!r} has an empty term", hint=HINT)
     if body.startswith("@"):
         return _group(piece, body, excludes)
     if _DIGITS.fullmatch(body):
@@ -153,10 +157,10 @@ def _term(piece: str, text: str) -> Term:
     if match := _RANGE.fullmatch(body):
         first, last = _number(match[1], piece), _number(match[2], piece)
         if first > last:
-            raise SelectorError(f"the range {body} runs backwards", hint=f"did you mean {last}-{first}?")
+            raise SelectorError(f"VMID range {body} ends before it starts", hint=f"did you mean {last}-{first}?")
         return Term(piece, TermKind.RANGE, first=first, last=last, excludes=excludes)
     if not _NAME.fullmatch(body):
-        raise SelectorError(f"{piece!r} is no number, range, name or group of guests", hint=HINT)
+        raise SelectorError(f"{piece!r} is not a valid VMID, VMID range, guest name or guest group", hint=HINT)
     kind = TermKind.PATTERN if "*" in body or "?" in body else TermKind.NAME
     return Term(piece, kind, body, excludes=excludes)
 
@@ -168,18 +172,18 @@ def _group(piece: str, body: str, excludes: bool) -> Term:
         value = body.removeprefix(prefix)
         if value != body and value:
             if "*" in value or "?" in value:
-                raise SelectorError(f"{piece!r}: wildcards stand for names of guests only")
+                raise SelectorError(f"{piece!r}: wildcards are only supported in guest names")
             return Term(piece, TermKind(prefix[1:-1]), value, excludes=excludes)
     guess = get_close_matches(body, (*_WORDS, *_GROUPS), 1)
     hint = f"did you mean {guess[0]}{'X' if guess[0].endswith('-') else ''}?" if guess else HINT
-    raise SelectorError(f"{piece!r} is no group of guests", hint=hint)
+    raise SelectorError(f"{piece!r} is not a valid guest group", hint=hint)
 
 
 def _number(digits: str, piece: str) -> int:
     if digits.startswith("0"):
-        raise SelectorError(f"{piece!r}: numbers of guests have no leading zero")
+        raise SelectorError(f"{piece!r}: a VMID cannot have a leading zero")
     if len(digits) > len(str(_MOST_ID)):
-        raise SelectorError(f"{piece!r}: numbers of guests go up to {_MOST_ID}")
+        raise SelectorError(f"{piece!r}: the highest valid VMID is {_MOST_ID}")
     return int(digits)
 
 
@@ -228,7 +232,7 @@ class Lookup:
                 chosen |= sure
         left = chosen - excluded
         if chosen and not left:
-            raise SelectorError(f"the exclusions of {selector.text!r} leave nothing of what it selects")
+            raise SelectorError(f"guest selector {selector.text!r} excludes every guest that it selects")
         # An unknown that another term selects for sure, and none excludes, is selected: there is no doubt left.
         return Selection(tuple(sorted(left)), tuple(pair for pair in doubtful if pair[0] not in left))
 
@@ -261,19 +265,19 @@ class Lookup:
         found = self._vmids[bisect_left(self._vmids, term.first) : bisect_right(self._vmids, term.last)]
         if not found and term.first == term.last:
             if not self._guests:
-                raise SelectorError(f"no node that was read knows of any guest, nor of {term.first}")
+                raise SelectorError(f"guest {term.first} was not found: no reachable node reports any guests")
             near = get_close_matches(str(term.first), [str(guest.vmid) for guest in self._guests[:_MOST_GUESSED]], 3)
-            raise SelectorError(f"there is no guest {term.first}", hint=_did_you_mean(near))
+            raise SelectorError(f"guest {term.first} does not exist", hint=_did_you_mean(near))
         return set(found), set()
 
     def _name(self, term: Term) -> _Found:
         found = self._by_name.get(term.value, [])
         if len(found) > 1:
             numbers = ", ".join(map(str, sorted(found)))
-            message = f"{len(found)} guests are called {term.value!r}: {numbers}"
-            raise SelectorError(message, hint="say which, by number")
+            message = f"{len(found)} guests are named {term.value!r}: {numbers}"
+            raise SelectorError(message, hint="select the guest by its VMID")
         if not found:
-            raise SelectorError(f"there is no guest called {term.value!r}", hint=self._similar(term))
+            raise SelectorError(f"there is no guest named {term.value!r}", hint=self._similar(term))
         return set(found), self._nameless
 
     def _pattern(self, term: Term) -> _Found:
@@ -303,10 +307,10 @@ class Lookup:
 
     def _pool(self, term: Term) -> _Found:
         if self._universe.pools is None:
-            message = f"{term.text!r}: no node could say which pools there are"
-            raise SelectorError(message, hint="select by number or name")
+            message = f"{term.text!r}: the resource pools could not be read on any node"
+            raise SelectorError(message, hint="select the guests by VMID or name")
         if term.value not in self._universe.pools:
-            raise SelectorError(f"{term.text!r}: there is no such pool", hint=_guess(term, self._universe.pools))
+            raise SelectorError(f"{term.text!r}: no such resource pool", hint=_guess(term, self._universe.pools))
         return self._index(TermKind.POOL, lambda guest: None if guest.pool is None else (guest.pool,)).of(term.value)
 
     def _similar(self, term: Term) -> str:
@@ -321,7 +325,7 @@ class Lookup:
         if not unknown:
             return ""
         some = ", ".join(map(str, sorted(unknown)[:8])) + (", …" if len(unknown) > 8 else "")
-        return f"not known of {count(len(unknown), 'guest')}, because nobody could say: {some}"
+        return f"{count(len(unknown), 'guest')} could not be checked against the selector: {some}"
 
 
 _MOST_GUESSED = 2000
@@ -333,7 +337,7 @@ def _guess(term: Term, known: Iterable[str]) -> str:
     near = get_close_matches(term.value, some, 3)
     if near:
         return _did_you_mean([f"{term.text.removesuffix(term.value)}{one}" for one in near])
-    return f"known: {', '.join(some[:12])}{', …' if len(some) > 12 else ''}" if some else ""
+    return f"available: {', '.join(some[:12])}{', …' if len(some) > 12 else ''}" if some else ""
 
 
 def _did_you_mean(near: Sequence[str]) -> str:

@@ -100,7 +100,7 @@ def job_has_copied(facts: ClusterFacts, *, place: JobPlace) -> Verdict:
     owner = view(facts).owners.get(place.owner)
     state = owner.states.get(place.key) if owner and owner.states else None
     if state is None or not state.last_sync:
-        return unmet(f"{place.job} has not copied guest {place.guest} yet")
+        return unmet(f"job {place.job} has not replicated guest {place.guest} yet")
     return _on_every_disk(facts, place, f"{REPLICATION}{place.job}_{state.last_sync}__")
 
 
@@ -109,8 +109,8 @@ def _on_every_disk(facts: ClusterFacts, place: JobPlace, prefix: str) -> Verdict
     pool, seen = pools(facts).get(place.owner), view(facts)
     conf = seen.configs.get(place.guest)
     if pool is None or seen.storages is None or conf is None:
-        return unmet(f"the disks of guest {place.guest} on {place.owner} were not read")
+        return unmet(f"the disks of guest {place.guest} on {place.owner} could not be read")
     for name in copied_volumes(place.guest, conf, seen.storages).values():
         if not any(one.name.startswith(prefix) for one in pool.snapshots.get(name, ())):
-            return unmet(f"{place.job} has not copied {name} yet")
+            return unmet(f"job {place.job} has not replicated {name} yet")
     return MET

@@ -68,11 +68,13 @@ class TargetNode:
         Disks that are not here yet are sent whole from the pool *source*; None: none are.
         """
         if start and self.machinery is not None and guest.memory > self.memory:
-            return f"{max(0.0, self.memory) / _GIB:.1f} GiB of memory left, of {guest.memory / _GIB:.1f}"
+            free, needed = max(0.0, self.memory) / _GIB, guest.memory / _GIB
+            return f"the guest needs {needed:.1f} GiB of memory, but only {free:.1f} GiB is available"
         for pool, bytes_ in self._taken(guest, source).items():
             left = self.space.get(pool, 0.0)
             if self.pool is not None and bytes_ > left:
-                return f"{pool} has {max(0.0, left) / _GIB:.1f} GiB left, of {bytes_ / _GIB:.1f}"
+                free, needed = max(0.0, left) / _GIB, bytes_ / _GIB
+                return f"the guest needs {needed:.1f} GiB in ZFS pool {pool}, but only {free:.1f} GiB is available"
         return ""
 
     def take(self, guest: Needs, *, start: bool, source: Pool | None = None) -> None:

@@ -45,7 +45,7 @@ def print_guest_list(report: GuestListReport, console: Console) -> None:
     console.print(Text(_summary(report), "title"))
     console.print()
     if report.outside:
-        console.print(Text("On machines outside the cluster", "title"))
+        console.print(Text("Guests on nodes outside the cluster", "title"))
         _print_guests(report.outside, console)
         console.print()
     print_wrong(report, console)
