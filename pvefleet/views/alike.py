@@ -23,7 +23,6 @@ _MOST_NODES = 32
 _NAME = "\0"
 """Stands for a finding's own name in texts that are compared."""
 _NUMBER = re.compile(r"\d+(?:\.\d+)?")
-_PLURAL = {"is": "are", "has": "have", "does": "do", "was": "were"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,39 +40,53 @@ def _(text: str) -> str:
 
 
 def told(findings: Sequence[Finding], say: Callable[[str], str] = _, *, named: int = _NAMED) -> list[Told]:
-    """Return the findings in their order; those that say the same are one, where the first of them stands.
+    """Return the findings in their order, with each group of similar findings merged at the place of its first.
 
-    They say the same if they are of one kind, and nothing but names and numbers differs.
+    Findings are similar if they have the same code, and their messages differ only in the subject and in numbers.
+    Messages are compared for equality, but never taken apart: a group is headed by its subjects and its kind's name.
 
     Args:
         say: turns an English text into one of the operator's language.
         named: how many names a sentence has at most.
     """
-    said = [(one.code, _NUMBER.sub("#", _nameless(one.message, _name(one)))) for one in findings]
-    different = Counter(code for code, _ in set(said))
+    keys = [_key(finding) for finding in findings]
+    different = Counter(code for code, _ in set(keys))
     groups: dict[object, list[Finding]] = {}
-    for one, key in zip(findings, said, strict=True):
-        groups.setdefault(key if different[one.code] < _MANY[one.severity] else one.code, []).append(one)
-    return [_as_one(group, say, named) for group in groups.values()]
+    for finding, key in zip(findings, keys, strict=True):
+        many = different[finding.code] >= _MANY[finding.severity]
+        groups.setdefault(finding.code if many else key, []).append(finding)
+    return [_merged(group, say, named) for group in groups.values()]
 
 
-def _as_one(group: Sequence[Finding], say: Callable[[str], str], most: int) -> Told:
-    names = list(dict.fromkeys(map(_name, group)))
+def _key(finding: Finding) -> tuple[str, str]:
+    return finding.code, _NUMBER.sub("#", _masked(finding.message, finding))
+
+
+def _merged(group: Sequence[Finding], say: Callable[[str], str], max_names: int) -> Told:
+    first = group[0]
     if len(group) == 1:
-        return Told(group[0], names[0], 1)
-    messages = {_nameless(one.message, _name(one)) for one in group}
-    if len(messages) == 1:
-        message, evidence = _of_all(messages.pop(), names, most), _evidence(group, names)
-    else:
-        title = say(kind_of(group[0].code).name)
-        message = f"{_listed(names, most)}: {title}"
-        if len(names) == 1:
+        return Told(first, _name(first), 1)
+    subjects = list(dict.fromkeys(finding.subject for finding in group))
+    names, title = _listed(subjects, max_names), say(kind_of(first.code).name)
+    messages = {_masked(finding.message, finding) for finding in group}
+    evidence = _evidence(group, subjects)
+    message = f"{names}: {title}"
+    if len(messages) > 1:
+        if len(subjects) == 1:
             message = say(_("{title}: {number} times")).format(title=title, number=len(group))
-        evidence = [one.message for one in group]
-        seen = _evidence(group, names)
-        evidence += seen if len(evidence) + len(seen) <= MOST_LINES else []
-    found = replace(group[0], message=message, evidence=tuple(evidence), fix=_fix(group))
-    return Told(found, _listed(names, most), len(group))
+        fits = len(group) + len(evidence) <= MOST_LINES
+        evidence = [*(finding.message for finding in group), *(evidence if fits else ())]
+    elif len(subjects) == 1:
+        message = first.message
+    elif _NAME not in (masked := messages.pop()):
+        message = f"{names}: {first.message}"
+    elif labeled := _with_all_names(masked, names):
+        message = labeled
+    else:
+        same = say(_("{message} (same for {names})")).format(message=first.message, names=_listed(subjects[1:]))
+        evidence = [same, *evidence]
+    finding = _with_common_fix(group, say, alike=len(set(map(_key, group))) == 1)
+    return Told(replace(finding, message=message, evidence=tuple(evidence)), names, len(group))
 
 
 def _name(one: Finding) -> str:
@@ -87,7 +100,9 @@ def _token(name: str) -> re.Pattern[str]:
     return re.compile(rf"(?<![\w.-]){re.escape(name)}(?![\w-]|\.\w)")
 
 
-def _nameless(text: str, name: str) -> str:
+def _masked(text: str, finding: Finding) -> str:
+    """Return *text* with a placeholder for the subject of *finding*, so that texts can be compared."""
+    name = _name(finding)
     return _token(name).sub(_NAME, text) if name in text and name else text
 
 
@@ -97,49 +112,46 @@ def _listed(names: Sequence[str], most: int = _NAMED) -> str:
     return f"{', '.join(names[:most])} and {len(names) - most} more"
 
 
-def _of_all(message: str, names: Sequence[str], most: int = _NAMED) -> str:
-    """Return what is said of one with all names in it; in front, to be found at once, where the sentence bears it."""
-    if _NAME not in message:
-        message = message if len(names) == 1 else f"{_NAME}: {message}"
-    elif len(names) > 1 and not message.startswith(_NAME) and message.count(_NAME) == 1:
-        message = re.sub(rf"(.*?) (?:of|on) {_NAME}(?=[ ,;:)]|\Z)", rf"{_NAME}: \1", message)
-    if len(names) > 1:
-        message = re.sub(rf"{_NAME} (is|has|does|was)\b", lambda found: f"{_NAME} {_PLURAL[found[1]]}", message)
-    return message.replace(_NAME, _listed(names, most))
+def _with_all_names(text: str, names: str) -> str | None:
+    """Return a masked *text* for all *names* if its name is only a label in front of it, else None.
+
+    A name inside a sentence is never replaced by a list, because the grammar would no longer fit.
+    """
+    labeled = text.startswith((f"{_NAME}:", f"{_NAME} :")) and text.count(_NAME) == 1
+    return text.replace(_NAME, names) if labeled else None
 
 
 def _evidence(group: Sequence[Finding], names: Sequence[str]) -> list[str]:
-    """Return what was seen of all once, and what was seen of some with their names."""
-    often = Counter(line for one in group for line in {_nameless(line, _name(one)) for line in one.evidence})
+    """Return the evidence of a group: common lines once, and other lines with the name that they belong to."""
+    often = Counter(line for finding in group for line in {_masked(line, finding) for line in finding.evidence})
     lines = []
-    for one in group:
-        for line in one.evidence:
-            bare = _nameless(line, _name(one))
-            if often[bare] == len(group):
-                lines.append(_of_all(bare, names) if _NAME in bare else bare)
+    for finding in group:
+        for line in finding.evidence:
+            masked = _masked(line, finding)
+            if often[masked] == len(group):
+                lines.append(_with_all_names(masked, _listed(names)) or line)
             else:
-                lines.append(line if bare != line or len(names) == 1 else f"{_name(one)}: {line}")
+                lines.append(line if masked != line or len(names) == 1 else f"{finding.subject}: {line}")
     return list(dict.fromkeys(lines))
 
 
-def _fix(group: Sequence[Finding]) -> str:
-    """Return what to do about all of them where it is the same; else what to do about the first."""
+def _with_common_fix(group: Sequence[Finding], say: Callable[[str], str], *, alike: bool) -> Finding:
+    """Return the first finding of *group* with a fix that accounts for the others."""
     first = group[0]
-    for name in (lambda one: shlex.quote(one.subject), _name):
-        names = list(dict.fromkeys(map(name, group)))
-        fixes = {_nameless(one.fix, name(one)) for one in group}
-        if len(fixes) == 1:
-            return _for_all(fixes.pop(), names)
-    return first.fix
+    if all(finding.fix == first.fix for finding in group):
+        return first
+    hosts = list(dict.fromkeys(shlex.quote(_name(finding)) for finding in group))
+    all_hosts = f"-H {','.join(hosts[:_MOST_NODES])} "
 
+    def for_all_hosts(text: str, finding: Finding) -> str:
+        return text.replace(f"-H {shlex.quote(_name(finding))} ", all_hosts)
 
-def _for_all(fix: str, names: Sequence[str]) -> str:
-    """Return a fix for all of *names*; a command that takes one alone is for the first."""
-
-    def all_of_them(sentence: re.Match[str]) -> str:
-        return sentence[0].replace(_NAME, _listed(names))
-
-    fix = fix.replace(f"-H {_NAME}", f"-H {','.join(names[:_MOST_NODES])}")
-    # Behind such a word, and before the colon that a command stands behind, it is no part of one.
-    fix = re.sub(rf"\b(?:[Oo]n|of|for|from|to) {_NAME}|{_NAME}(?= ?:)", all_of_them, fix)
-    return fix.replace(_NAME, names[0])
+    if len(fixes := {for_all_hosts(finding.fix, finding) for finding in group}) == 1:
+        commands = tuple(for_all_hosts(command, first) for command in first.commands)
+        return replace(first, fix=fixes.pop(), commands=commands)
+    others = list(dict.fromkeys(finding.subject for finding in group if finding.subject != first.subject))
+    if alike and others:
+        rest = say(_("Do the same for {names}.")).format(names=_listed(others))
+    else:
+        rest = say(_("This fix is for the first finding; --json shows the fix for each."))
+    return replace(first, fix=f"{first.fix.removesuffix('.')}. {rest}") if first.fix else first

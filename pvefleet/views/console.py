@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -13,6 +14,7 @@ from rich.table import Table
 from rich.text import Text
 from rich.theme import Theme
 
+from pvefleet.core.program import PROGRAM
 from pvefleet.views.local_time import with_local_times
 from pvefleet.views.untrusted_text import one_line
 
@@ -32,6 +34,15 @@ _PIPED_WIDTH = 200
 
 
 _ALL_COLUMNS = 1_000_000
+
+_NATIVE = (
+    "apt|apt-get|cat|ceph|chmod|corosync-[a-z-]+|ha-manager|journalctl|ls|mkdir|pct|pip|pipx|pve(?:cm|node|sh|sm|sr)|"
+    "qm|rm|rmdir|ssh|ssh-[a-z]+|systemctl|vzdump|zfs|zpool"
+)
+_COMMAND_START = re.compile(rf"(?:^|: )(?=(?:{re.escape(PROGRAM)}|{_NATIVE}) )")
+_QUOTED = re.compile(r"""'[^']*'|"[^"]*\"""")
+_PROSE = re.compile(rf"[.,:] |; (?!(?:{_NATIVE}) )| \(|\.$")
+"""Shows that a sentence continues after the command."""
 
 
 class Screen(Console):
@@ -94,7 +105,8 @@ def print_left_out(console: Console) -> bool:
     """Name the columns that found no room since this was last said, and return whether there are any."""
     if not isinstance(console, Screen) or not console.left_out:
         return False
-    print_led("not shown: ", "unseen", Text(f"{', '.join(console.left_out)}; --wide shows all", "unseen"), console)
+    names = ", ".join(console.left_out)
+    print_led("hidden columns: ", "unseen", Text(f"{names}; --wide shows all", "unseen"), console)
     console.left_out.clear()
     return True
 
@@ -124,9 +136,41 @@ def table(*headings: str) -> Table:
     return made
 
 
+def print_command(command: str, console: Console, *, lead: str = "  ") -> None:
+    """Print a command line without inserting line breaks, so that it can be pasted however long it is."""
+    console.print(Text.assemble((lead, "hint"), command), soft_wrap=True)
+
+
+def print_advice(lead: str, text: str, console: Console, *, own_line: bool = False) -> None:
+    """Print a text that may end in a command. The command gets its own line if asked to, or if both do not fit."""
+    introduction, command = split_command(text)
+    if command and (not introduction or (not own_line and len(lead) + len(text) <= console.width)):
+        print_command(text, console, lead=lead)
+        return
+    if console.is_terminal:
+        print_led(lead, "hint", Text(introduction), console)
+    else:
+        console.print(Text.assemble((lead, "hint"), introduction), soft_wrap=True)
+    if command:
+        print_command(command, console, lead=" " * len(lead))
+
+
+def split_command(text: str) -> tuple[str, str]:
+    """Split a hint into its prose and the command line that it ends in; the latter is empty if there is none."""
+    for start in _COMMAND_START.finditer(text):
+        command = text[start.end() :]
+        if not _PROSE.search(_QUOTED.sub("''", command)):
+            return text[: start.end()].rstrip(), command
+    return text, ""
+
+
 def print_error(message: str, hint: str = "") -> None:
     """Print what is wrong and what to do next, in red on a terminal."""
     target = console(sys.stderr)
-    target.print(Text.assemble(("error: ", "bad"), one_line(with_local_times(message))), soft_wrap=True)
+    text = one_line(with_local_times(message))
+    if target.is_terminal and not split_command(text)[1]:
+        print_led("error: ", "bad", Text(text), target)
+    else:
+        target.print(Text.assemble(("error: ", "bad"), text), soft_wrap=True)
     if hint:
-        target.print(Text.assemble(("  hint: ", "hint"), one_line(hint)), soft_wrap=True)
+        print_advice("  hint: ", one_line(with_local_times(hint)), target, own_line=True)

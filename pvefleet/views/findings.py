@@ -9,10 +9,10 @@ from dataclasses import replace
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.core.finding import Finding, Severity
+from pvefleet.core.finding import Finding, Severity, fix_parts
 from pvefleet.findings.catalogue import kind_of
 from pvefleet.views.alike import MOST_LINES, told
-from pvefleet.views.console import indented, print_led, print_left_out
+from pvefleet.views.console import indented, print_command, print_led, print_left_out
 from pvefleet.views.words import count
 
 Say = Callable[[str], str]
@@ -63,7 +63,17 @@ def _print(one: Finding, console: Console, say: Say) -> None:
     if len(one.evidence) > MOST_LINES:
         rest = say(_("and {number} more: --json shows all")).format(number=len(one.evidence) - MOST_LINES)
         below.append(Text(rest, "unseen"))
-    if one.fix:
-        below.append(Text.assemble((say(_("fix: ")), "hint"), one.fix))
     for line in below:
         console.print(indented(line, _INDENT))
+    print_fix(one.fix, one.commands, console, lead=say(_("fix: ")), indent=_INDENT)
+
+
+def print_fix(fix: str, commands: Sequence[str], console: Console, *, lead: str = "fix: ", indent: int = 0) -> None:
+    """Print a fix with each of its *commands* on a line of its own."""
+    parts = fix_parts(fix, commands)
+    for number, (text, is_command) in enumerate(parts):
+        label = Text(lead if number == 0 else "", "hint")
+        if is_command:
+            print_command(text, console, lead=" " * indent + (label.plain or "  "))
+        else:
+            console.print(indented(label + Text(text), indent))

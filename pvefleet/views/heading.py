@@ -9,8 +9,9 @@ from rich.table import Table
 from rich.text import Text
 
 from pvefleet.cluster.report import ClusterReport, QdeviceRow, QuorumRow
+from pvefleet.views.console import print_advice
 from pvefleet.views.findings import print_findings
-from pvefleet.views.headline import Headline, Health, clause, ending
+from pvefleet.views.headline import Headline, Health, clause
 from pvefleet.views.words import count
 
 _HEALTH = {Health.CRITICAL: "bad", Health.WARNING: "warn", Health.OK: "good", Health.UNKNOWN: "warn"}
@@ -26,14 +27,13 @@ def print_headline(head: Headline, console: Console) -> None:
 
 def print_next(head: Headline, console: Console) -> None:
     """Print what to do next, never cut: it is there to be pasted."""
-    lead = "next: "
-    console.print(Text.assemble((lead, "hint"), ending(head.next, console.width - len(lead))), soft_wrap=True)
+    print_advice("next: ", head.next, console)
 
 
 def quorum_text(quorum: QuorumRow) -> Text:
     """Return quorum with its votes in a few words."""
     if quorum.quorate is None:
-        return Text("unknown: no node could say", "bad")
+        return Text("unknown: no node reported its quorum state", "bad")
     votes = f" ({quorum.total} of {count(quorum.expected or 0, 'vote')}, {quorum.needed} needed)"
     word = Text("yes", "good") if quorum.quorate else Text("NO", "bad")
     return Text.assemble(word, votes)
@@ -53,8 +53,8 @@ def qdevice_text(qdevice: QdeviceRow) -> Text:
 def qdevice_state(qdevice: QdeviceRow) -> Text:
     """Return in a word or two how many nodes are connected."""
     if not qdevice.others:
-        return Text("connected", "good") if qdevice.connected else Text("not seen", "unseen")
-    return Text("in part", "warn") if qdevice.connected else Text("not connected", "bad")
+        return Text("connected", "good") if qdevice.connected else Text("unknown", "unseen")
+    return Text("partly connected", "warn") if qdevice.connected else Text("not connected", "bad")
 
 
 Line = tuple[str, Text]
@@ -75,7 +75,7 @@ def print_heading(
         ("Read", Text(f"{report.nodes_read} of {count(report.nodes_total, 'node')}, {report.taken_at}{read}")),
     ]
     if report.here:
-        whole.append(("View", Text(f"of {report.here} alone{view}", "warn")))
+        whole.append(("View", Text(f"from {report.here} only{view}", "warn")))
     print_lines(whole, console)
 
 
@@ -96,7 +96,7 @@ def read_text(report: ClusterReport) -> str:
 
 def print_wrong(report: ClusterReport, console: Console) -> None:
     """Print the findings; without any, that nothing is wrong as far as was seen."""
-    well = "Nothing wrong was found."
+    well = "No problems found."
     if report.here:
-        well = f"Nothing wrong in the view of {report.here}; the other nodes were not seen."
+        well = f"No problems found from {report.here}; the other nodes were not checked."
     print_findings(report.findings, console, well=well)

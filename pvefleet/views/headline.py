@@ -11,19 +11,19 @@ from typing import Any
 from pvefleet.cluster.report import ClusterReport, QuorumRow
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.evidence import EvidenceReport
-from pvefleet.core.finding import Finding, Severity
+from pvefleet.core.finding import Finding, Severity, fix_parts
+from pvefleet.core.program import PROGRAM
 from pvefleet.findings.catalogue import kind_of
 from pvefleet.views.alike import told
 from pvefleet.views.words import count
 
-_BEGINS = re.compile(r"\b(?:fab|pvefleet) (?=\S)")
-_WORD = re.compile(r"""(?:'[^']*'|"[^"]*"|\S)+""")
+_WHERE = re.compile(r"\b[Oo]n ([\w.-]+):$")
+"""The end of the sentence that introduces a native command."""
+_CONDITION = re.compile(r"\b(?:if|unless|once|after|otherwise|when)\b", re.IGNORECASE)
 _WHOSE = re.compile(r"\S+(?:, \S+)*(?: and \d+ more)?: ")
 """Names in front of what is said of them."""
 _NAMED = 2
 """Names in a headline."""
-_IDLE = "Nothing"
-"""What a fix begins with where there is nothing to do."""
 
 
 class Health(StrEnum):
@@ -67,7 +67,8 @@ def headline(report: Any) -> Headline | None:
 def _of_cluster(report: ClusterReport) -> Headline:
     name, then = report.cluster or report.here or "no cluster", report.advice or next_step(report.findings)
     if report.nodes_read == 0:
-        return Headline(Health.UNKNOWN, name, f"none of {count(report.nodes_total, 'node')} could be read", next=then)
+        text = f"no node could be read (0 of {report.nodes_total})"
+        return Headline(Health.UNKNOWN, name, text, next=then)
     wrong = [one for one in report.findings if one.severity is not Severity.INFO]
     if wrong:
         first = told(wrong, named=_NAMED)[0]
@@ -91,58 +92,51 @@ def _of_cluster(report: ClusterReport) -> Headline:
 def _well(report: ClusterReport, name: str) -> Headline:
     """Return how far it was seen that nothing is wrong."""
     if report.exit_code is not ExitCode.OK:
-        return Headline(Health.UNKNOWN, name, "some of what was read was not understood")
-    about = f" with {report.about}" if report.about else ""
-    if report.nodes_read < report.nodes_total:
-        seen = f"{report.nodes_read} of {count(report.nodes_total, 'node')}"
-        where = f"{report.here} alone looked at itself" if report.here else f"only {seen} read"
-        return Headline(Health.UNKNOWN, name, f"{where}: nothing wrong{about} there")
-    quorum = getattr(report, "quorum", None)
-    quorate = ", quorum" if isinstance(quorum, QuorumRow) and quorum.quorate else ""
+        return Headline(Health.UNKNOWN, name, "some command output could not be parsed")
+    healthy = f"no problems found with {report.about}" if report.about else "no problems found"
     nodes = f"{report.nodes_read} of {count(report.nodes_total, 'node')}"
-    return Headline(Health.OK, name, f"{nodes}{quorate}, nothing wrong{about}")
+    if report.nodes_read < report.nodes_total:
+        where = f"only the local node {report.here} was checked" if report.here else f"only {nodes} checked"
+        return Headline(Health.UNKNOWN, name, f"{where}: {healthy}")
+    quorum = getattr(report, "quorum", None)
+    quorate = ", quorate" if isinstance(quorum, QuorumRow) and quorum.quorate else ""
+    return Headline(Health.OK, name, f"{nodes}{quorate}, {healthy}")
 
 
 def _of_evidence(report: EvidenceReport) -> Headline:
     proof = report.proof
     if proof.suffices:
-        step = f"fab guest.failover {proof.node} --plan"
-        return Headline(Health.OK, report.cluster, f"{proof.node} is proven down", next=step)
+        step = f"{PROGRAM} guest.failover {proof.node} --plan"
+        return Headline(Health.OK, report.cluster, f"{proof.node} is confirmed down", next=step)
     health = Health.CRITICAL if proof.alive else Health.WARNING
-    text = proof.findings[0].message if proof.findings else f"{proof.node} is not proven down"
+    text = proof.findings[0].message if proof.findings else f"{proof.node} is not confirmed down"
     return Headline(health, report.cluster, text, next=next_step(proof.findings))
 
 
 def next_step(findings: Sequence[Finding]) -> str:
-    """Return the first command of the first fix, the whole of that where it has none."""
-    fixes = (one.finding.fix for one in told(findings))
-    fix = next((one for one in fixes if one and not one.startswith(_IDLE)), "")
-    command = _BEGINS.search(fix)
-    return _command(fix[command.start() :]) if command else fix
-
-
-def _command(text: str) -> str:
-    """Return the command that a text begins with, without the sentence that goes on behind it."""
-    words = []
-    for word in _WORD.findall(text):
-        words.append(word.rstrip(".,;:)"))
-        if words[-1] != word:
-            break
-    return " ".join(words)
+    """Return the first command that the fixes contain; a native command with the node to run it on."""
+    # A note asks for no action, so it is consulted last.
+    ordered = sorted((group.finding for group in told(findings)), key=lambda found: found.severity is Severity.INFO)
+    finding = next((finding for finding in ordered if finding.commands), None)
+    if finding is None:
+        return ""
+    command = finding.commands[0]
+    text, is_command = fix_parts(finding.fix, finding.commands)[0]
+    introduction = "" if is_command else text.rpartition(". ")[2]
+    if _CONDITION.search(introduction):
+        # Without its condition, the command would be the wrong advice in some cases.
+        return f"{introduction} {command}"
+    if command.startswith(f"{PROGRAM} "):
+        return command
+    where = _WHERE.search(introduction)
+    return f"on {where[1]}: {command}" if where else f"{introduction} {command}".lstrip()
 
 
 def clause(head: Headline, room: int) -> str:
     """Return what fits on a line of *room* columns: all clauses of the text, the first ones, or the brief."""
     text, whose = head.text, _WHOSE.match(head.text)
-    while len(text) > room and (end := max(text.rfind(": "), text.rfind(", and "))) > (whose.end() if whose else 0):
+    while len(text) > room and (end := max(map(text.rfind, (": ", "; ", ", and ")))) > (whose.end() if whose else 0):
         text = text[:end]
     if len(text) > room:
         text = head.brief or text
     return text if len(text) <= room else text[: max(0, room - 1)] + "…"
-
-
-def ending(text: str, room: int) -> str:
-    """Return the last sentences that fit on a line of *room* columns, at least one: a fix ends in what to type."""
-    while len(text) > room and ". " in text and not _BEGINS.match(text):
-        text = text.partition(". ")[2]
-    return text

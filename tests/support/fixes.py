@@ -8,16 +8,16 @@ import shlex
 from invoke.exceptions import ParseError
 
 from fabfile import ns
+from pvefleet.core.finding import Finding, fix_parts
 from tests.support.parsed import parse
 
-_FAB = re.compile(r"\bfab (?=[-a-z])")
-_CLAUSE = re.compile(r"(?<=[^.,;)?])[.,;)?]+(?: |$)")
-"""Where a command ends that stands within the text."""
-_NATIVE = re.compile(r"\b[Oo]n [\w.:-]+: (?!fab )")
 _PROGRAMS = frozenset(
     "apt cat ceph chmod chronyc corosync corosync-cfgtool corosync-qnetd-tool cp df dmidecode dpkg grep ha-manager "  # noqa: SIM905 - a table
     "hostnamectl ifreload ip journalctl ls lxc-stop mkdir mv nano nc pct ping ps pvecm pvenode pvesm pvesr qm rm scp "
     "sleep ssh systemctl uptime vzdump zfs zpool".split()
+)
+_UNMARKED = re.compile(
+    rf"`|\bfab (?=[-a-z])|\bpvefleet (?:-|[a-z]+\.[a-z])|\b[Oo]n [\w.-]+: (?:{'|'.join(_PROGRAMS)})\b"
 )
 _ANOTHER = frozenset({";", "&&"})
 _CODE = re.compile(r"\b[A-Z]{3}-[EWI]-\d{4}\b")
@@ -28,27 +28,34 @@ _TASK = re.compile(rf"\b(?:{'|'.join(ns.collections)})\.[a-z][a-z-]*")
 _FILES = frozenset({"hosts.toml"})
 
 
-def last_command(fix: str) -> str:
-    """Return the command line that *fix* ends in, as it is pasted; empty where there is none."""
-    starts = [*(one.start() for one in _FAB.finditer(fix)), *(one.end() for one in _NATIVE.finditer(fix))]
-    return fix[max(starts) :] if starts else ""
+def last_command(finding: Finding) -> str:
+    """Return the command line that the fix of *finding* ends in; empty if it does not end in a marked command."""
+    return finding.commands[-1] if finding.commands and finding.fix.endswith(finding.commands[-1]) else ""
 
 
-def objection(fix: str) -> str:
-    """Return why *fix* does not end in a command to paste, or names one that there is not; empty where it does."""
-    for name in _TASK.findall(fix):
+def objection(finding: Finding) -> str:
+    """Return what is wrong with the fix of *finding*, or an empty text.
+
+    Every command must be marked (it is in ``commands``) and valid, and the fix must end in a command to paste.
+    """
+    for name in _TASK.findall(finding.fix):
         if name not in {*ns.task_names, *_FILES}:
             return f"there is no {name}"
-    command = last_command(fix)
-    if not command:
+    if missing := [command for command in finding.commands if command not in finding.fix]:
+        return f"{missing[0]} is in commands, but not in the fix"
+    for text, is_command in fix_parts(finding.fix, finding.commands):
+        if not is_command and _UNMARKED.search(text):
+            return f"a command is not marked in: {text}"
+    if not finding.commands:
         return "there is no command"
-    for one in _FAB.finditer(fix):
-        ours = fix[one.start() :]
-        if why := _refused(ours if ours == command else _CLAUSE.split(ours, maxsplit=1)[0]):
+    for command in finding.commands:
+        if why := _refused(command) if command.startswith("fab ") else _no_program(command):
             return why
-    if not command.startswith("fab ") and (why := _no_program(command)):
-        return why
+    command = last_command(finding)
+    if not command:
+        return "the fix does not end in a command"
     left = set(_CAPITALS.findall(_CODE.sub("", command))) - _OWN
+    return f"{command}: {', '.join(left)} is no real name" if left else ""
     return f"{command}: {', '.join(left)} is no real name" if left else ""
 
 
