@@ -39,7 +39,7 @@ class ClusterFingerprint:
         """Return the beginning of what tells it best, for a reader."""
         if self.authkey:
             return f"authkey {self.authkey[:_SHOWN]}"
-        return f"certificate authority {self.authorities[0][:_SHOWN]}" if self.authorities else "not known"
+        return f"CA {self.authorities[0][:_SHOWN]}" if self.authorities else "an unknown fingerprint"
 
 
 UNSAID = ClusterFingerprint()
@@ -88,7 +88,7 @@ def judge(noted: ClusterFingerprint, said: Mapping[str, ClusterFingerprint], abo
     authority of its own. *said* is what each node says now.
     """
     if not noted.known:
-        return Judgement(Whose.NOT_KNOWN, "it does not say which cluster it is of")
+        return Judgement(Whose.NOT_KNOWN, "it has no cluster fingerprint")
     nodes = [one for name, one in said.items() if one.authkey or name in about]
     votes = [_alike(noted, node) for node in nodes]
     same, other = votes.count(True), votes.count(False)
@@ -96,16 +96,16 @@ def judge(noted: ClusterFingerprint, said: Mapping[str, ClusterFingerprint], abo
         return Judgement(Whose.OURS)
     now = of_nodes([node for node, alike in zip(nodes, votes, strict=True) if alike is not True])
     if other > same:
-        return Judgement(Whose.ANOTHER, f"it is of the cluster with {noted}, and this one has {now}")
+        return Judgement(Whose.ANOTHER, f"it belongs to the cluster with {noted}, but this cluster has {now}")
     if same:
-        return Judgement(Whose.NOT_KNOWN, f"it is of the cluster with {noted}, and as many of its nodes have {now}")
+        return Judgement(Whose.NOT_KNOWN, f"it belongs to the cluster with {noted}, but half of the nodes have {now}")
     if noted.authkey and now.authkey:
         return Judgement(
             Whose.ANOTHER,
-            f"it was begun with {noted}, and this cluster has {now} and the same certificate authority: its key was "
-            "replaced since, or it was made anew from a node of the other one",
+            f"it was started with {noted}, but this cluster has {now} and the same CA: either the authkey was "
+            "replaced, or this cluster was re-created from a node of the original cluster",
         )
-    return Judgement(Whose.NOT_KNOWN, "no node says which cluster it is in")
+    return Judgement(Whose.NOT_KNOWN, "the cluster fingerprint could not be read on any node")
 
 
 def _alike(noted: ClusterFingerprint, node: ClusterFingerprint) -> bool | None:

@@ -40,7 +40,7 @@ def hint_at(typed: str, known: Iterable[str], *, otherwise: str = "") -> str:
     """
     names = list(known)
     slips = [name for name in names if _is_slip(typed, name)]
-    return f"did you mean {slips[0]}?" if len(slips) == 1 else otherwise or f"known: {', '.join(names)}"
+    return f"did you mean {slips[0]}?" if len(slips) == 1 else otherwise or f"known names: {', '.join(names)}"
 
 
 def _is_slip(typed: str, name: str) -> bool:

@@ -110,5 +110,5 @@ def _parse(text: str, ended: str) -> AcmeFacts:
         elif what == "api" and len(plugins) > 1:
             plugins[-1] = Plugin(plugins[-1].name, plugins[-1].kind, rest)
         elif what != "plugin":
-            raise ParseError("acme", "an unknown line", excerpt=line)
+            raise ParseError("acme", "unexpected line", excerpt=line)
     return AcmeFacts(settings, accounts, tuple(plugins), ended)

@@ -98,7 +98,7 @@ def _gist(line: str) -> LastSeen:
     try:
         kept = json.loads(line)
         if kept["format"] != _FORMAT:
-            raise ParseError("last-seen", f"a newer pvefleet has written it, in format {kept['format']}")
+            raise ParseError("last-seen", f"the record was written by a newer pvefleet (format {kept['format']})")
         guests = tuple(
             LastGuest(
                 int(one["vmid"]),
@@ -110,4 +110,4 @@ def _gist(line: str) -> LastSeen:
         )
         return LastSeen(str(kept["node"]), float(kept["at"]), str(kept["fingerprint"]), guests)
     except (json.JSONDecodeError, KeyError, TypeError, RecursionError) as error:
-        raise ParseError("last-seen", "it is damaged", excerpt=line[:80]) from error
+        raise ParseError("last-seen", "the record is corrupt", excerpt=line[:80]) from error

@@ -140,7 +140,7 @@ def _parse_daemons(text: str) -> CephDaemons:
         elif kind == "mon" and name:
             monitors.append(name)
         else:
-            raise ParseError("ceph", "neither an OSD nor a monitor", excerpt=line[:80])
+            raise ParseError("ceph", "expected an OSD or a monitor", excerpt=line[:80])
     return CephDaemons(tuple(sorted(osds)), tuple(sorted(monitors)))
 
 
@@ -154,4 +154,4 @@ def _refusal(text: str) -> str:
         return ""
     if "not enough monitors" in said:
         return said.rpartition("\n")[2].removeprefix("Error EBUSY: ")
-    raise ParseError("ceph mon ok-to-stop", "neither yes nor no", excerpt=said[:80])
+    raise ParseError("ceph mon ok-to-stop", "unrecognized result", excerpt=said[:80])

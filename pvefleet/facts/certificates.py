@@ -101,7 +101,7 @@ def _files(text: str) -> tuple[Certificate, ...]:
         elif found:
             found[-1][2].append(line)
         else:
-            raise ParseError("openssl x509", "a certificate without its file", excerpt=line)
+            raise ParseError("openssl x509", "expected a file name before the certificate", excerpt=line)
     return tuple(Certificate(path) if key == "missing" else _certificate(path, lines) for key, path, lines in found)
 
 
@@ -110,11 +110,12 @@ def _certificate(path: str, lines: list[str]) -> Certificate:
     said = {key.rpartition(" ")[2].lower(): value.strip() for key, value in values.items()}
     lacking = [key for key in ("subject", "issuer", "notafter", "fingerprint") if key not in said]
     if lacking:
-        raise ParseError("openssl x509", f"no {', '.join(lacking)} of {path or 'what is served'}", "\n".join(lines))
+        reason = f"missing {', '.join(lacking)} in {path or 'the served certificate'}"
+        raise ParseError("openssl x509", reason, "\n".join(lines))
     try:
         ends = timegm(strptime(said["notafter"], "%b %d %H:%M:%S %Y GMT"))
     except ValueError:
-        raise ParseError("openssl x509", "not a date", excerpt=said["notafter"]) from None
+        raise ParseError("openssl x509", "invalid expiry date", excerpt=said["notafter"]) from None
     listed = [name.strip() for line in lines if line.strip().startswith(_NAMES) for name in line.split(",")]
     names = tuple(name.partition(":")[2] for name in listed)
     return Certificate(path, said["subject"], float(ends), said["issuer"], said["fingerprint"], names)

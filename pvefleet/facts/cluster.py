@@ -211,7 +211,7 @@ def _run(node: Node, text: str, seconds: float, nonce: str, clock: Callable[[], 
         return NodeReading(decode(result.stdout, nonce), sent, received)
     except BrokenOff as broken:
         said = result.error_text.strip().splitlines()
-        why = said[-1] if said else f"the script exited {result.exit}"
+        why = said[-1] if said else f"the script exited with status {result.exit}"
         raise OutcomeUnknown(node.name, f"{node.name}: {broken} ({why})") from broken
 
 
@@ -270,7 +270,7 @@ def _facts(
 ) -> NodeFacts:
     reading, error = outcome.value, outcome.error
     if reading is None:
-        error = error or TimedOut(name, f"{name} did not answer in time", seconds=outcome.seconds)
+        error = error or TimedOut(name, f"reading {name} timed out", seconds=outcome.seconds)
     else:
         error = machine.not_root(reading.answers, name)
     if reading is None or error:

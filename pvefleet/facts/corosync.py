@@ -156,7 +156,7 @@ def next_start(answers: Answers) -> CorosyncStart:
 
 def _tick(text: str) -> int:
     if not text.strip().isdigit():
-        raise ParseError("corosync-start", "no start tick", excerpt=text[:80])
+        raise ParseError("corosync-start", "expected the start time of the process", excerpt=text[:80])
     return int(text)
 
 

@@ -67,7 +67,7 @@ def _parse(text: str) -> Database:
         if kind == _FILE:
             writes[inode] = Written(version, at)
     if last is None:
-        raise ParseError("config.db", "the version of the whole is missing")
+        raise ParseError("config.db", "the database version is missing")
     return Database(last, {_path(inode, above): write for inode, write in writes.items()})
 
 
@@ -75,7 +75,7 @@ def _path(inode: int, above: dict[int, tuple[int, str]]) -> str:
     parts: list[str] = []
     while inode != _ROOT:
         if inode not in above or len(parts) > len(above):
-            raise ParseError("config.db", f"inode {inode} is in no folder")
+            raise ParseError("config.db", f"inode {inode} has no parent directory")
         inode, name = above[inode]
         parts.append(name)
     return "/".join(reversed(parts))

@@ -55,9 +55,9 @@ def formations(answers: Answers) -> Seen[tuple[Formation, ...]]:
 def _formations(text: str, *, now: float) -> tuple[Formation, ...]:
     lines = [(float(match[1]), match[2]) for match in map(_LINE.match, reversed(text.splitlines())) if match]
     if not lines:
-        raise ParseError("memberships", "no line with a time", excerpt=text[:80])
+        raise ParseError("memberships", "no journal line has a timestamp", excerpt=text[:80])
     if lines[-1][0] > now:
-        raise ParseError("memberships", "the last line is later than now: the clock was set back", excerpt=text[:80])
+        raise ParseError("memberships", "the last entry is in the future: the clock was set back", excerpt=text[:80])
     found: list[Formation] = []
     members: frozenset[int] = frozenset()
     joined: frozenset[int] = frozenset()
@@ -76,7 +76,7 @@ def _formations(text: str, *, now: float) -> tuple[Formation, ...]:
                 found.append(Formation(when, members, joined))
                 members = joined = frozenset()
     if not found and speaks:
-        raise ParseError("memberships", "corosync has formed none since it was started", excerpt=text[:80])
+        raise ParseError("memberships", "corosync has not formed a membership since it started", excerpt=text[:80])
     return tuple(found) or (Formation(lines[0][0], frozenset()),)
 
 

@@ -47,8 +47,8 @@ class DetachedTask:
         if self.status is not None:
             return "" if self.status == "OK" or self.status.startswith("WARNINGS:") else self.why or self.status
         if self.upid or self.exit is None:
-            return "it was stopped in the middle"
-        return "" if self.exit == 0 else f"{self.why or self.said or 'it said nothing'} (exit {self.exit})"
+            return "the task was interrupted"
+        return "" if self.exit == 0 else f"{self.why or self.said or 'no output'} (exit status {self.exit})"
 
 
 _NAME = "detached-tasks"
@@ -118,7 +118,7 @@ def _parse(text: str) -> tuple[DetachedTask, ...]:
     lines = text.splitlines()
     starts = [at for at, line in enumerate(lines) if line.startswith("task ")]
     if lines and starts[:1] != [0]:
-        raise ParseError(_NAME, "no task", excerpt=text[:80])
+        raise ParseError(_NAME, "expected a task name", excerpt=text[:80])
     return tuple(_task(lines[at:end]) for at, end in pairwise((*starts, len(lines))))
 
 
@@ -126,7 +126,7 @@ def _task(lines: list[str]) -> DetachedTask:
     found = dict(line.partition(" ")[::2] for line in lines if not line.startswith("said "))
     exit_ = found.get("exit", "")
     if "unit" not in found:
-        raise ParseError(_NAME, "neither running nor ended", excerpt="\n".join(lines)[:80])
+        raise ParseError(_NAME, "the state of the task's unit is missing", excerpt="\n".join(lines)[:80])
     printed = [line[5:] for line in lines if line.startswith("said ")]
     log = task_log.read("".join(f"{line}\n" for line in printed))
     upid = found.get("upid", "")

@@ -92,7 +92,7 @@ def _parse(text: str) -> FallbackFacts:
         else:
             found[key] = value.strip()
     if "timer" not in found or "service" not in found:
-        raise ParseError(_NAME, "no state of the units", excerpt=text[:80])
+        raise ParseError(_NAME, "the state of the revert timer or service is missing", excerpt=text[:80])
     return FallbackFacts(
         version=_whole(found.get("version")),
         new=found.get("new", ""),
@@ -112,4 +112,4 @@ def _whole(text: str | None) -> int | None:
     try:
         return int(text)
     except ValueError as error:
-        raise ParseError(_NAME, "not a whole number", excerpt=text[:80]) from error
+        raise ParseError(_NAME, "expected an integer", excerpt=text[:80]) from error

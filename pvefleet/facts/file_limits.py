@@ -89,9 +89,10 @@ def open_zip(path: Path) -> zipfile.ZipFile:
     require_at_most(read(path).count(b"PK\x01\x02"), MAX_FILES, path, "files")
     archive = zipfile.ZipFile(path)
     try:
-        require_at_most(sum(entry.file_size for entry in archive.infolist()), MAX_UNPACKED, f"{path}, unpacked,")
+        unpacked = sum(entry.file_size for entry in archive.infolist())
+        require_at_most(unpacked, MAX_UNPACKED, f"the unpacked size of {path}")
         if any(entry.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED) for entry in archive.infolist()):
-            raise UsageError(f"{path} uses an unsupported compression method", hint="pack it again with zip")
+            raise UsageError(f"{path} uses an unsupported compression method", hint="re-create the archive with zip")
     except UsageError:
         archive.close()
         raise
@@ -111,13 +112,13 @@ def tar_files(path: Path) -> Iterator[tuple[tarfile.TarFile, tarfile.TarInfo]]:
             if header.size < 0 or (header.size > _MAX_HEADER and not header.isreg()):
                 raise ValueError("oversized tar header")
             size, headers = size + header.size, headers + 1
-            require_at_most(size, MAX_UNPACKED, f"{path}, unpacked,")
+            require_at_most(size, MAX_UNPACKED, f"the unpacked size of {path}")
             require_at_most(headers, MAX_FILES, path, "files")
             return header
 
     with tarfile.open(path, tarinfo=CheckedHeader) as archive:
         for member in archive:
             # An extended header may state another size.
-            require_at_most(member.size, MAX_UNPACKED, f"{path}, unpacked,")
+            require_at_most(member.size, MAX_UNPACKED, f"the unpacked size of {path}")
             if member.isfile():
                 yield archive, member

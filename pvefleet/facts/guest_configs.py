@@ -177,7 +177,7 @@ _TYPES = {"qemu-server": "qemu", "lxc": "lxc"}
 _VMID = re.compile(r"[1-9][0-9]{2,8}")
 _MEMBER = re.compile(rf"nodes/([A-Za-z0-9.-]+)/(qemu-server|lxc)/({_VMID.pattern})\.conf")
 _LINE = re.compile(r"\./(qemu-server|lxc)/([^/]*?)\.conf(?::(.*))?")
-_REPLACED = "it was replaced while it was read"
+_REPLACED = "the file was replaced while it was being read"
 _GZIP_HEADER = 10
 _MOST_BYTES = 1 << 29
 """The cluster file system itself holds 128 MiB; tar adds at most two blocks to each file."""
@@ -267,7 +267,7 @@ def _own_lines(name: str, text: str) -> tuple[OwnFile, ...]:
     for number, line in enumerate(text.splitlines(), 1):
         match = _LINE.fullmatch(line)
         if match is None:
-            reason = "not a line of a guest's configuration"
+            reason = "expected a line of a guest configuration"
             raise ParseError(name.replace("-", "_"), reason, line=number, excerpt=line)
         folder, stem, said = match.groups()
         if _VMID.fullmatch(stem):
@@ -292,7 +292,7 @@ def _contents(stdout: bytes) -> tuple[str, str, tuple[_Content, ...]]:
     said = head[:80].decode("utf-8", "replace").strip()
     scope, _, own_name = said.partition(" ")
     if scope not in ("everything", "own"):
-        raise ParseError("guest_configs", "expected what was read", excerpt=said)
+        raise ParseError("guest_configs", "expected the scope of the archive", excerpt=said)
     if not packed:
         return scope, own_name, ()
     archive = _unpacked(packed)
@@ -311,7 +311,7 @@ def _members(archive: bytes) -> list[tarfile.TarInfo]:
         with tarfile.open(fileobj=io.BytesIO(archive), mode="r:") as tar:
             return [member for member in tar if member.isreg()]
     except tarfile.TarError as error:
-        raise ParseError("guest_configs", f"the archive is not understood: {error}") from error
+        raise ParseError("guest_configs", f"the archive could not be unpacked: {error}") from error
 
 
 def _unpacked(packed: bytes) -> bytes:
@@ -319,9 +319,9 @@ def _unpacked(packed: bytes) -> bytes:
     try:
         archive = stream.decompress(packed, _MOST_BYTES)
     except zlib.error as error:
-        raise ParseError("guest_configs", f"the archive is damaged: {error}") from error
+        raise ParseError("guest_configs", f"the archive is corrupt: {error}") from error
     if not stream.eof:
-        raise ParseError("guest_configs", "the archive is not whole")
+        raise ParseError("guest_configs", "the archive is truncated")
     return archive
 
 

@@ -105,6 +105,6 @@ def _processes(text: str) -> GuestProcesses:
         elif match := _SOCKET.fullmatch(line):
             containers.add(int(match[1]))
         else:
-            raise ParseError("guest_processes", "not a pid file, command line or socket", line=number, excerpt=line)
+            raise ParseError("guest_processes", "expected a PID file, command or socket", line=number, excerpt=line)
     running = frozenset(vmid for vmid, pid in pids.items() if (pid, str(vmid)) in ids)
     return GuestProcesses(running, frozenset(containers))

@@ -240,7 +240,7 @@ def _files(stdout: bytes) -> HaFiles:
     stored = _unpack(archive)
     missing = [name for name in listed if name.rpartition("/")[2] in _READ and name not in stored]
     if missing:
-        raise ParseError("ha-files", f"{missing[0]} is listed, but not in the archive")
+        raise ParseError("ha-files", f"{missing[0]} is listed but missing from the archive")
     commands = stored.get("ha/crm_commands", _NO_FILE)
     return HaFiles(
         clock=clock,
@@ -279,7 +279,7 @@ def _unpack(archive: bytes) -> Mapping[str, _Stored]:
                     text = perl_text.decode_file(content)
                     found[member.name.removeprefix("./")] = _Stored(text, digest, int(member.mtime))
     except (tarfile.TarError, EOFError) as error:
-        raise ParseError("ha-files", f"the archive is not whole: {error}") from None
+        raise ParseError("ha-files", f"the archive is truncated or corrupt: {error}") from None
     return found
 
 
@@ -311,7 +311,7 @@ def _options(lines: list[str]) -> HaOptions:
 def _watchdog(text: str) -> Watchdog:
     state, *more = text.splitlines() or [""]
     if state not in ("armed", "released"):
-        raise ParseError("ha-watchdog", "neither armed nor released", excerpt=text[:80])
+        raise ParseError("ha-watchdog", "expected armed or released", excerpt=text[:80])
     driver = next((line.strip() for line in more if not line.startswith("module ")), "")
     module = next((line.removeprefix("module ").strip("\"' ") for line in more if line.startswith("module ")), "")
     return Watchdog(state == "armed", driver, module)

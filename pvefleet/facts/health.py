@@ -188,7 +188,7 @@ def _host_key_known(text: str) -> bool:
     for line in text.splitlines():
         whose, _, key = line.partition(" ")
         if whose not in keys:
-            raise ParseError("host-key", "neither an own key nor a known one", excerpt=line[:80])
+            raise ParseError("host-key", "expected a host key or a known_hosts entry", excerpt=line[:80])
         keys[whose].add(key)
     return not keys["known"] or bool(keys["own"] & keys["known"])
 
@@ -196,7 +196,7 @@ def _host_key_known(text: str) -> bool:
 def _version(text: str) -> str:
     match = re.match(r"Corosync Cluster Engine, version '([^']+)'", text)
     if match is None:
-        raise ParseError("corosync -v", "no version", excerpt=text[:80])
+        raise ParseError("corosync -v", "expected a version number", excerpt=text[:80])
     return match[1]
 
 
@@ -204,14 +204,14 @@ def digest(text: str) -> str:
     """Read what ``sha256sum`` prints of one file."""
     match = re.match(r"([0-9a-f]{64})\s", text)
     if match is None:
-        raise ParseError("sha256sum", "no digest", excerpt=text[:80])
+        raise ParseError("sha256sum", "expected a SHA-256 digest", excerpt=text[:80])
     return match[1]
 
 
 def _names(text: str) -> tuple[Resolved, ...]:
     rows = [line.split() for line in text.splitlines()]
     if not rows or not all(rows):
-        raise ParseError("getent", "a line without a name", excerpt=text[:80])
+        raise ParseError("getent", "expected a hostname on each line", excerpt=text[:80])
     unique = {name: Resolved(name, tuple(addresses)) for name, *addresses in rows}
     return tuple(unique.values())
 
@@ -249,7 +249,7 @@ def _trouble(text: str) -> LinkTrouble:
 def _key_files(text: str) -> tuple[str, ...]:
     lines = text.splitlines()
     if len(lines) != 1:
-        raise ParseError("sshd -T", "no authorizedkeysfile", excerpt=text[:80])
+        raise ParseError("sshd -T", "expected one AuthorizedKeysFile setting", excerpt=text[:80])
     return tuple(lines[0].split())
 
 

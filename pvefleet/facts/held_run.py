@@ -86,7 +86,7 @@ def _parse(text: str) -> HeldRun | None:
         return None
     found = dict(line.partition(" ")[::2] for line in text.splitlines())
     if "lease" not in found or not found.get("quiet", "").lstrip("-").isdecimal():
-        raise ParseError(_NAME, "no lease", excerpt=text[:80])
+        raise ParseError(_NAME, "expected the lease of a run", excerpt=text[:80])
     run, _, owner, cluster = [*found["lease"].split("\t"), "", "", ""][:4]
     header, said = _object(found.get("header", "")), _object(found.get("said", ""))
     return HeldRun(

@@ -78,8 +78,8 @@ def not_root(answers: Answers, name: str) -> Unreachable | None:
     uid = answers.by_name["uid"].stdout.decode("ascii", "replace").strip() if "uid" in answers.by_name else ""
     if not uid.isdecimal() or uid == "0":
         return None
-    why = f"{name} was reached as user {uid}, not as root: the cluster is not seen so"
-    hint = "log in as root, or allow this login sudo without a password"
+    why = f"the login on {name} has UID {uid}, but reading the cluster state requires root"
+    hint = "log in as root, or allow this user to run sudo without a password"
     return Unreachable(name, why, reason=UnreachableReason.NOT_ROOT, hint=hint)
 
 

@@ -89,5 +89,5 @@ def _mentions(text: str) -> Mentions:
         elif kind == "line" and len(parts) == 3:
             lines.append(Mention(parts[0], parts[1].strip(), parts[2].strip()))
         else:
-            raise ParseError("mentions", "neither a directory nor a line", excerpt=line[:80])
+            raise ParseError("mentions", "expected a directory or a configuration line", excerpt=line[:80])
     return Mentions(tuple(folders), tuple(lines))

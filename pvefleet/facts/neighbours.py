@@ -83,11 +83,12 @@ def neighbours(reading: NodeReading, asked: str) -> Neighbours:
     if error := machine.not_root(answers, asked):
         raise error
     if machine.version(answers).kind is ProblemKind.ABSENT:
-        raise Refused(f"{asked} is no Proxmox VE: it has no pveversion", hint="name one of the cluster's nodes")
+        hint = "specify the address of a cluster node"
+        raise Refused(f"{asked} is not a Proxmox VE node: pveversion was not found", hint=hint)
     itself = machine.machine(answers, sent=reading.sent, received=reading.received)
     _require_no_timeout(asked, reading, itself)
     if itself.value is None:
-        raise NotUnderstood(f"{asked} does not say what it is called")
+        raise NotUnderstood(f"the hostname of {asked} could not be read")
     name = node_name(itself.value.hostname)
     files = (corosync.conf_cluster(answers), corosync.conf_local(answers))
     confs = [seen.value.conf for seen in files if seen.value]
@@ -95,7 +96,7 @@ def neighbours(reading: NodeReading, asked: str) -> Neighbours:
         _require_no_timeout(asked, reading, *files)
         for problem in (seen.problem for seen in files if seen.problem):
             if problem.kind is ProblemKind.NOT_UNDERSTOOD:
-                raise NotUnderstood(f"{asked}: its corosync.conf: {problem.message}")
+                raise NotUnderstood(f"corosync.conf on {asked} could not be parsed: {problem.message}")
         return Neighbours(name, bmc=_bmc(answers))
     conf = max(confs, key=lambda one: one.config_version)
     members = pmxcfs.members(answers).value
@@ -123,7 +124,7 @@ def _host_keys(text: str) -> Mapping[str, tuple[str, ...]]:
     for line in text.splitlines():
         node, _, key = line.partition(" ")
         if key.count(" ") != 1:
-            raise ParseError("ssh_known_hosts", "a type and a key expected", excerpt=line[:80])
+            raise ParseError("ssh_known_hosts", "expected a key type and a key", excerpt=line[:80])
         if key not in keys.get(node, ()):
             keys[node] = (*keys.get(node, ()), key)
     return keys

@@ -63,8 +63,8 @@ def _parse(text: str) -> NextBoot:
     for line in text.splitlines():
         what, _, kernel = line.partition(" ")
         if what not in said:
-            raise ParseError("next-boot", "an unknown line", excerpt=line[:80])
+            raise ParseError("next-boot", "unexpected line", excerpt=line[:80])
         said[what].append(kernel)
     if len(said["running"]) != 1:
-        raise ParseError("next-boot", "no kernel runs", excerpt=text[:80])
+        raise ParseError("next-boot", "expected the version of the running kernel", excerpt=text[:80])
     return NextBoot(said["running"][0], tuple(said["installed"]), "".join(said["pinned"][:1]), bool(said["here"]))

@@ -9,7 +9,7 @@ from typing import Any, Generic, TypeVar
 
 T = TypeVar("T")
 
-NOT_KEPT = "the file does not hold it"
+NOT_KEPT = "not included in the saved file"
 """Why a black box or a backup gives no answer."""
 
 

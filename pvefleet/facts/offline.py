@@ -53,8 +53,9 @@ def load(path: Path) -> tuple[RawFacts, Asked, str]:
         TypeError,
         RuntimeError,
     ) as error:
-        hint = "decrypt it first, as cluster.backup has said" if path.suffix == ".enc" else ""
-        raise UsageError(f"{path} is neither a black box nor a backup of one node, or not whole", hint=hint) from error
+        hint = "decrypt the file first, with the openssl command that cluster.backup printed"
+        message = f"{path} is incomplete, or is not a black box or the configuration backup of a node"
+        raise UsageError(message, hint=hint if path.suffix == ".enc" else "") from error
     return look, Asked(look.nodes), f"backup of {look.here}"
 
 
@@ -88,7 +89,7 @@ def _needed_files(path: Path) -> Iterator[tuple[str, int, Callable[[], bytes]]]:
 def _of_backup(files: Mapping[str, bytes]) -> RawFacts:
     about = limits.json_object(files["manifest.json"])
     if about["format"] != 1:
-        raise UsageError(f"a newer pvefleet has made this backup, in format {about['format']}")
+        raise UsageError(f"cannot read the backup: it was created by a newer pvefleet (format {about['format']})")
     made = datetime.strptime(about["name"][:15], "%Y%m%d-%H%M%S").replace(tzinfo=UTC)
     node, at = str(about["node"]), made.timestamp()
     pve = {name.removeprefix(_PVE): data for name, data in files.items() if name.startswith(_PVE)}

@@ -69,7 +69,7 @@ def _parse(text: str) -> PackageState:
     for line in text.splitlines():
         what, _, rest = line.partition(" ")
         if what not in said or not rest:
-            raise ParseError("packages", "an unknown line", excerpt=line[:80])
+            raise ParseError("packages", "unexpected line", excerpt=line[:80])
         said[what].append(rest)
     numbers = [int(one) if one.isdecimal() else 0 for one in ("".join(said["lists"]), "".join(said["upgraded"]))]
     return PackageState(numbers[0], numbers[1], tuple(said["half"]), tuple(sorted(said["kept"])))

@@ -45,7 +45,7 @@ def pmxcfs(answers: Answers) -> Seen[Pmxcfs]:
             return Pmxcfs(mounted=False, writable=False)
         mode = text.strip()
         if len(mode) != 10 or not mode.startswith("l"):
-            raise ParseError("pmxcfs", "expected the mode of a link", excerpt=text[:80])
+            raise ParseError("pmxcfs", "expected the file mode of a symlink", excerpt=text[:80])
         return Pmxcfs(mounted=True, writable=mode[2] == "w")
 
     return answers.read("pmxcfs", "/etc/pve", parse, exits=(0, _NOT_MOUNTED))

@@ -165,14 +165,14 @@ def _keys(text: str) -> SshKeys:
         elif whose == "knows" and key:
             known.append(rest)
     if not host:
-        raise ParseError("ssh-keys", "no host key", excerpt=text[:80])
+        raise ParseError("ssh-keys", "no SSH host key found", excerpt=text[:80])
     return SshKeys(user, tuple(host), frozenset(accepted), tuple(known))
 
 
 def _files(text: str) -> ClusterFiles:
     lines = [line.partition(" ") for line in text.splitlines()]
     if not any(kind in ("node", "new") for kind, _, _ in lines):
-        raise ParseError("cluster-files", "no directory of a node", excerpt=text[:80])
+        raise ParseError("cluster-files", "no node directory found in /etc/pve", excerpt=text[:80])
     return ClusterFiles(
         nodes=tuple(name for kind, _, name in lines if kind == "node"),
         configured=tuple(name for kind, _, name in lines if kind == "file"),
@@ -184,8 +184,8 @@ def _fingerprint(text: str) -> str:
     """Return the SHA-256 of a certificate as openssl prints it."""
     match = _PEM.match(text)
     if match is None:
-        raise ParseError("pve-ssl.pem", "no certificate", excerpt=text[:80])
+        raise ParseError("pve-ssl.pem", "no certificate found", excerpt=text[:80])
     try:
         return sha256(b64decode(match[1])).digest().hex(":").upper()
     except ValueError as error:
-        raise ParseError("pve-ssl.pem", f"no certificate: {error}", excerpt=text[:80]) from error
+        raise ParseError("pve-ssl.pem", f"invalid certificate: {error}", excerpt=text[:80]) from error

@@ -121,7 +121,7 @@ def side(node: str, text: str) -> QnetdSide:
     """Return a node's side from what the script printed there."""
     said = [line.partition(" ") for line in text.splitlines()]
     words = {word for word, _, _ in said}
-    refused = next((rest or "no answer" for word, _, rest in said if word == "refused"), "")
+    refused = next((rest or "no response" for word, _, rest in said if word == "refused"), "")
     server: QnetdServer | None = None
     if "server" in words:
         try:

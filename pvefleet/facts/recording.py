@@ -63,7 +63,9 @@ def begin(folder: Path) -> None:
     """Create the directory for a recording, accessible only to its owner. It must be new or empty."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     if any(folder.iterdir()):
-        raise UsageError(f"{folder} is not empty", hint="--record takes a new folder")
+        raise UsageError(
+            f"cannot record to {folder}: it is not empty", hint="pass a new or empty directory to --record"
+        )
     folder.chmod(0o700)
 
 
@@ -131,7 +133,7 @@ def asked(folder: Folder) -> Asked:
     except OSError as error:
         raise UsageError(f"cannot replay {folder}: {error.strerror or error}") from error
     except _BROKEN as error:
-        raise UsageError(f"{folder} is not a recording, or a broken one: {error}") from error
+        raise UsageError(f"{folder} is not a valid recording: {error}") from error
 
 
 def add(folder: Path, node: str, source: str, data: bytes) -> None:
@@ -154,7 +156,7 @@ def load(folder: Folder, wanted: frozenset[Section]) -> RawFacts:
     try:
         frame = limits.read_frame(folder / _FRAME)
         if frame["format"] != _FORMAT:
-            raise UsageError(f"{folder} is a recording of another format ({frame['format']})")
+            raise UsageError(f"the recording in {folder} has an unsupported format ({frame['format']})")
         nodes = _nodes(frame)
         _require_within_limits(folder, frame)
         datetime.fromisoformat(frame["taken_at"])
@@ -175,7 +177,7 @@ def load(folder: Folder, wanted: frozenset[Section]) -> RawFacts:
     except OSError as error:
         raise UsageError(f"cannot replay {folder}: {error.strerror or error}") from error
     except _BROKEN as error:
-        raise UsageError(f"{folder} is not a recording, or a broken one: {error}") from error
+        raise UsageError(f"{folder} is not a valid recording: {error}") from error
 
 
 def _nodes(frame: dict[str, Any]) -> tuple[tuple[str, str], ...]:
@@ -213,7 +215,7 @@ def _save_node(
 def _load_node(folder: Folder, frame: dict[str, Any]) -> Outcome[NodeReading]:
     name = str(frame["name"])
     if "/" in name or name.startswith("."):
-        raise ValueError(f"{name!r} is no node's name")
+        raise ValueError(f"{name!r} is not a valid node name")
     error = error_of(name, frame["error"]) if "error" in frame else None
     reading = None
     if "exits" in frame:
@@ -238,14 +240,14 @@ def _require_within_limits(folder: Folder, frame: dict[str, Any]) -> None:
     limits.require_at_most(len(sources), limits.MAX_FILES, folder, "files")
     for node, source in sources:
         if "/" in node or node.startswith(".") or not _SOURCE_NAME.fullmatch(source):
-            raise ValueError(f"{f'{node}/{source}'[:80]!r} is not the name of a node and a source")
+            raise ValueError(f"{f'{node}/{source}'[:80]!r} is not a valid node and source name")
     size = sum(limits.size_of(folder / node / f"{source}.{end}") for node, source in sources for end in ("out", "err"))
     limits.require_at_most(size, limits.MAX_UNPACKED, folder)
     # Guest configurations are compressed inside their files.
     files = [folder / node / f"{source}.out" for node, source in sources if source == _PACKED]
     limits.require_at_most(sum(map(limits.size_of, files)), limits.MAX_CONFIGS, f"{_PACKED}.out in {folder}")
     size += limits.unpacked_size(limits.read(file).partition(b"\n")[2] for file in files)
-    limits.require_at_most(size, limits.MAX_UNPACKED, f"{folder}, unpacked,")
+    limits.require_at_most(size, limits.MAX_UNPACKED, f"the unpacked size of {folder}")
 
 
 def error_frame(error: NodeError) -> dict[str, Any]:

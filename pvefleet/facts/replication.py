@@ -236,7 +236,7 @@ def _file(answers: Answers, name: str, path: str, parser: Callable[[str], T], *,
 def _jobs(text: str) -> JobsFile:
     changed, _, content = text.partition("\n")
     if not changed.isascii() or not changed.isdigit():
-        raise ParseError("replication_cfg", "expected the time of its last change", excerpt=changed)
+        raise ParseError("replication_cfg", "expected the file's modification time", excerpt=changed)
     return JobsFile(replication_cfg.read(content), hashlib.sha256(content.encode()).hexdigest(), int(changed))
 
 
@@ -256,7 +256,7 @@ def _zone(text: str) -> NodeZone:
         content = io.BytesIO(base64.b64decode(rules.strip(), validate=True))
         return NodeZone(name, ZoneInfo.from_file(content, key=name or None))
     except (binascii.Error, ValueError, EOFError) as error:
-        raise ParseError("localtime", f"not the rules of a time zone: {error}", excerpt=name) from None
+        raise ParseError("localtime", f"invalid time zone data: {error}", excerpt=name) from None
 
 
 def processes(text: str) -> tuple[Process, ...]:
@@ -268,7 +268,7 @@ def processes(text: str) -> tuple[Process, ...]:
             # Without the second field, which may hold blanks, the 22nd is the 21st.
             found.append(Process(int(words[0]), int(words[20])))
         except (ValueError, IndexError):
-            raise ParseError("proc_stat", "not a line of /proc/PID/stat", excerpt=line) from None
+            raise ParseError("proc_stat", "expected a line of /proc/PID/stat", excerpt=line) from None
     return tuple(found)
 
 
@@ -282,5 +282,5 @@ def _logs(text: str) -> tuple[JobLog, ...]:
 def _held(text: str) -> tuple[HeldSnapshot, ...]:
     names = [line.partition("@") for line in text.splitlines()]
     if other := next((dataset for dataset, _, name in names if not name), None):
-        raise ParseError("zfs_list", "not the name of a snapshot", excerpt=other)
+        raise ParseError("zfs_list", "expected a snapshot name", excerpt=other)
     return tuple(HeldSnapshot(dataset, name) for dataset, _, name in names)

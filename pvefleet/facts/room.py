@@ -142,7 +142,7 @@ def _mappings(text: str) -> tuple[DeviceMapping, ...]:
     for line in text.splitlines():
         kind, _, said = line.partition(" ")
         if kind not in _KINDS:
-            raise ParseError("room", "not a line of a file of mappings", excerpt=line[:80])
+            raise ParseError("room", "expected a line of a resource mapping file", excerpt=line[:80])
         key, _, value = said.strip().partition(" ")
         if not key or key.startswith("#"):
             continue

@@ -261,7 +261,7 @@ class Answers:
     by_name: Mapping[str, Answer]
     began: float
     ended: float
-    missing: str = "an older recording does not hold it"
+    missing: str = "not included in this older recording"
     """Why an answer is not among them."""
 
     @property
@@ -289,16 +289,16 @@ class Answers:
         if answer is None:
             return Seen(source, problem=Problem(ProblemKind.NOT_READ, self.missing))
         if answer.skipped:
-            return Seen(source, problem=Problem(ProblemKind.SKIPPED, "/etc/pve does not answer"))
+            return Seen(source, problem=Problem(ProblemKind.SKIPPED, "/etc/pve is unavailable"))
         if answer.timed_out:
-            return Seen(source, problem=Problem(ProblemKind.TIMED_OUT, f"{source} did not answer"))
+            return Seen(source, problem=Problem(ProblemKind.TIMED_OUT, f"{source} timed out"))
         if answer.exit == _TOO_MUCH:
-            return Seen(source, problem=Problem(ProblemKind.FAILED, f"{source} printed without end"))
+            return Seen(source, problem=Problem(ProblemKind.FAILED, f"{source} exceeded the output size limit"))
         said = answer.stderr.decode("utf-8", "replace").strip()
         if answer.exit not in exits:
             gone = answer.exit == _NOT_FOUND or any(text in said for text in absent)
             kind = ProblemKind.ABSENT if gone else ProblemKind.FAILED
-            first = said.splitlines()[0] if said else f"{source} exited {answer.exit}"
+            first = said.splitlines()[0] if said else f"{source} exited with status {answer.exit}"
             return Seen(source, problem=Problem(kind, first))
         try:
             return Seen(source, parser(answer.stdout.decode("utf-8", "replace")))
@@ -320,7 +320,7 @@ def decode(output: bytes, nonce: str) -> Answers:
     heads = [head.decode("ascii", "replace").split() for head in parts[1::2]]
     bodies = parts[2::2]
     if not heads or heads[-1][0] != "end" or len(heads[-1]) != 3:
-        raise BrokenOff("the node's answer broke off")
+        raise BrokenOff("the node's response was incomplete")
     by_name: dict[str, Answer] = {}
     for at in range(0, len(heads) - 1, 2):
         name, status = heads[at]

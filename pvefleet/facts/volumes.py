@@ -121,7 +121,7 @@ def _parse(text: str) -> tuple[StorageVolumes, ...]:
         elif found and (kind, len(words)) in (("whole", 0), ("name", 1), ("inside", 2)):
             found[-1][2].append([kind, *words])
         else:
-            raise ParseError(_NAME, "neither a storage nor what it holds", line=number, excerpt=line)
+            raise ParseError(_NAME, "expected a storage or a volume", line=number, excerpt=line)
     return tuple(
         StorageVolumes(
             storage,

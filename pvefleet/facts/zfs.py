@@ -135,7 +135,7 @@ def _dataset(entry: ZfsEntry) -> Dataset:
 
 def _version(text: str) -> str:
     if not text[:1].isdecimal():
-        raise ParseError("dpkg-query", "not a version", excerpt=text[:80])
+        raise ParseError("dpkg-query", "expected a version number", excerpt=text[:80])
     return text.strip()
 
 
@@ -144,6 +144,6 @@ def _snapshots(text: str) -> tuple[VolumeSnapshot, ...]:
     for entry in zfs_list.read(text, _SNAPSHOTS):
         numbers = [value for _, value in entry.properties]
         if "-" in numbers:
-            raise ParseError("zfs_list", "a snapshot without its numbers", excerpt=entry.name)
+            raise ParseError("zfs_list", "a snapshot is missing numeric properties", excerpt=entry.name)
         found.append(VolumeSnapshot(entry.dataset, entry.snapshot or "", *map(int, numbers)))
     return tuple(found)
