@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from pvefleet.cluster.membership import Membership, conf_of_record
 from pvefleet.core.finding import Finding
+from pvefleet.core.words import count
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.architecture import (
     EVEN_VOTES,
@@ -33,19 +34,20 @@ def architecture_findings(facts: ClusterFacts, membership: Membership) -> Iterat
     if qdevice is None and nodes == 2:
         yield TWO_NODES_WITHOUT_QDEVICE.finding(subject, "the cluster has two nodes and no QDevice")
     elif qdevice is None and votes % 2 == 0:
-        yield EVEN_VOTES.finding(subject, f"the nodes have {votes} votes, an even number, and there is no QDevice")
+        yield EVEN_VOTES.finding(subject, f"the cluster has an even number of votes ({votes}) and no QDevice")
     if qdevice is not None and qdevice.votes is not None:
         right = nodes - 1 if qdevice.algorithm == "lms" else 1
         if qdevice.votes != right or (qdevice.algorithm != "lms" and nodes % 2):
             yield QDEVICE_VOTES_DO_NOT_FIT.finding(
                 subject,
-                f"the QDevice has {qdevice.votes} votes, algorithm {qdevice.algorithm or 'unknown'}, {nodes} nodes",
+                f"the QDevice has {count(qdevice.votes, 'vote')} with algorithm {qdevice.algorithm or 'unknown'}, "
+                f"which is not a valid setup for {nodes} nodes",
             )
     used = {link for peer in membership.peers for link, _ in peer.addresses}
     free = next(link for link in range(len(used) + 1) if link not in used)
     yield from single_link(subject, {peer.name: len(peer.addresses) for peer in membership.peers}, free=free)
     if nodes > _MANY_NODES:
-        yield UNUSUALLY_MANY_NODES.finding(subject, f"the cluster has {nodes} nodes")
+        yield UNUSUALLY_MANY_NODES.finding(subject, f"the cluster has {nodes} nodes, which is unusually many")
     yield from _timers(facts, subject)
 
 
@@ -54,10 +56,10 @@ def single_link(subject: str, addresses: Mapping[str, int], *, free: int = 1) ->
 
     *free* is the number of the link that would come.
     """
-    single = [name for name, count in addresses.items() if count < 2]
+    single = [name for name, links in addresses.items() if links < 2]
     if len(addresses) > 1 and single:
-        evidence = [f"one address: {', '.join(single)}"]
-        yield SINGLE_LINK.finding(subject, "corosync has a single link", evidence, link=free)
+        evidence = [f"nodes with only one corosync address: {', '.join(single)}"]
+        yield SINGLE_LINK.finding(subject, "corosync has only one link", evidence, link=free)
 
 
 def _timers(facts: ClusterFacts, subject: str) -> Iterator[Finding]:
@@ -67,6 +69,9 @@ def _timers(facts: ClusterFacts, subject: str) -> Iterator[Finding]:
         token = node.cmap.value.int("runtime.config.totem.token")
         consensus = node.cmap.value.int("runtime.config.totem.consensus")
         if token is not None and consensus is not None and token + consensus > _RECOVERY_LIMIT_MS:
-            message = f"token {token} ms and consensus {consensus} ms add up to {(token + consensus) / 1000:.0f} s"
-            yield RECOVERY_TOO_SLOW_FOR_HA.finding(subject, message, [f"running on {node.name}"])
+            message = (
+                f"the corosync token timeout ({token} ms) and consensus timeout ({consensus} ms) add up to "
+                f"{(token + consensus) / 1000:.0f} s, which may be too long for HA"
+            )
+            yield RECOVERY_TOO_SLOW_FOR_HA.finding(subject, message, [f"values in effect on {node.name}"])
             return

@@ -47,10 +47,12 @@ def backup(fleet: Fleet, *, to: str, with_secrets: bool) -> BackupReport:
     Keys and the database come *with_secrets* alone, and encrypted.
     """
     if with_secrets and not to:
-        raise UsageError("--with-secrets is about what --to fetches: the nodes' own backups always have them")
+        hint = "the backups that stay on the nodes always include the secrets"
+        raise UsageError("--with-secrets applies only to backups that are downloaded with --to", hint=hint)
     place = typed_path(to).resolve() if to else None
     if place is not None and place.is_relative_to(project_root().resolve()):
-        raise UsageError(f"{place} is inside the checkout", hint="a backup is nobody's to commit: name another folder")
+        hint = "choose another directory, so that the backup is not committed by accident"
+        raise UsageError(f"cannot store the backup in {place}: it is inside the pvefleet source directory", hint=hint)
     passphrase = _passphrase(fleet) if with_secrets else b""
     name = new_run(fleet)
     kept = fleet.fan_out(_keep(name), nodes=fleet.target_nodes(), seconds=_SECONDS)
@@ -78,7 +80,7 @@ def _made(folder: Path) -> Path:
     try:
         folder.mkdir(parents=True, mode=0o700)
     except OSError as error:
-        raise UsageError(f"cannot make {folder}: {error.strerror}") from error
+        raise UsageError(f"cannot create {folder}: {error.strerror}") from error
     return folder
 
 
@@ -90,10 +92,10 @@ def _passphrase(fleet: Fleet) -> bytes:
         text = read_secret()
     else:
         text = ask_secret("Passphrase for the backups: ")
-        if text != ask_secret("Once more: "):
-            raise Refused("these are two different passphrases")
+        if text != ask_secret("Repeat the passphrase: "):
+            raise Refused("the passphrases do not match")
     if not text:
-        raise Refused("there is no passphrase", hint="type it, or give it as a line on standard input")
+        raise Refused("the passphrase is empty", hint="type a passphrase, or pass it as a line on standard input")
     return text.encode(errors="surrogateescape")
 
 
@@ -103,7 +105,7 @@ def _keep(name: str) -> Callable[[Node], BackupRow]:
     def work(node: Node) -> BackupRow:
         result = node.run(("python3", "-ISB", "-", name, "cluster.backup"), timeout=_SECONDS, stdin=data)
         if result.exit != 0:
-            return BackupRow(node.name, error=_last_line(result) or f"python3 exited {result.exit}")
+            return BackupRow(node.name, error=_last_line(result) or f"python3 exited with status {result.exit}")
         about = json.loads(result.text)
         return BackupRow(
             node.name,
@@ -124,7 +126,8 @@ def _fetch(name: str, place: Path, passphrase: bytes) -> Callable[[Node], _Fetch
     def work(node: Node) -> _Fetched:
         result = node.run(argv, timeout=_FETCH_SECONDS)
         if result.exit != 0 or (files := _verified_files(result.stdout, name)) is None:
-            raise OutcomeUnknown(node.name, f"it did not arrive whole: {_last_line(result) or 'a file is another one'}")
+            reason = _last_line(result) or "checksum mismatch"
+            raise OutcomeUnknown(node.name, f"the downloaded backup is incomplete: {reason}")
         data, kind = (encrypt(result.stdout, passphrase), ".enc") if passphrase else (result.stdout, "")
         file = place / f"{node.name}.tar.gz{kind}"
         try:
@@ -133,7 +136,7 @@ def _fetch(name: str, place: Path, passphrase: bytes) -> Callable[[Node], _Fetch
         except OSError as error:
             # The folder is new: what is there is ours.
             file.unlink(missing_ok=True)
-            raise UsageError(f"{file} cannot be written: {error.strerror}") from error
+            raise UsageError(f"cannot write {file}: {error.strerror}") from error
         return file, () if passphrase else secret_settings(files)
 
     return work
@@ -155,7 +158,7 @@ def _verified_files(archive: bytes, name: str) -> dict[str, bytes] | None:
 
 
 def _why(outcome: Outcome[Any]) -> str:
-    return outcome.error.message if outcome.error else "it did not answer in time"
+    return outcome.error.message if outcome.error else "the backup timed out"
 
 
 def _last_line(result: CommandResult) -> str:

@@ -17,7 +17,7 @@ def print_backup(report: BackupReport, console: Console) -> None:
     console.print(Text.assemble(("Cluster  ", "title"), report.cluster))
     console.print(Text.assemble(("Backup   ", "title"), report.name))
     console.print()
-    columns = [Column("NODE"), Column("HOLDS"), Column("WHERE", gives=1, below=True)]
+    columns = [Column("NODE"), Column("CONTENTS"), Column("PATH", gives=1, below=True)]
     print_rows(columns, [_row(row) for row in report.nodes], console)
     fetched = [row.fetched for row in report.nodes if row.fetched]
     if fetched:
@@ -25,7 +25,7 @@ def print_backup(report: BackupReport, console: Console) -> None:
         for path in fetched:
             console.print(Text(path), soft_wrap=True)
         read = f"{report.encrypted} <FILE | tar -xz" if report.encrypted else "tar -xzf FILE"
-        console.print(Text.assemble(("read it by  ", "hint"), read), soft_wrap=True)
+        console.print(Text.assemble(("To extract: ", "hint"), read), soft_wrap=True)
     if secrets := sorted({line for row in report.nodes for line in row.secrets}):
         console.print()
         console.print(Text("The fetched backups are not encrypted, and these settings may contain secrets:", "warn"))

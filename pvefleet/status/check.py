@@ -12,6 +12,7 @@ from pvefleet.cluster.report_fields import by_severity, common
 from pvefleet.cluster.unread_sources import timeout_findings
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.findings.health import SERVICE_DOWN
@@ -45,7 +46,8 @@ def check_report(
     """
     for wanted in only:
         if not wanted or not any(entry.code.startswith(wanted) for entry in CATALOGUE):
-            raise UsageError(f"--only names no finding there is: {wanted!r}", hint="docs/findings.md lists the codes")
+            hint = f"list the finding codes: {PROGRAM} explain"
+            raise UsageError(f"--only {wanted!r} does not match any finding code", hint=hint)
     members = membership(facts)
     found = [
         *status_findings(facts, members, rpo_seconds=rpo_seconds),

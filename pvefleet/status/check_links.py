@@ -28,13 +28,13 @@ def with_places(facts: ClusterFacts, members: Membership, findings: Sequence[Fin
     places = {node.name: _places(node, members) for node in facts.seen}
     alone = {name: links[0] for name, links in places.items() if links and links[0] and len(set(links)) == 1}
     used = _bridges(facts) if alone else Counter()
-    lies = [f"{name}: on {place}{_beside(used[name, place])}" for name, place in alone.items()]
+    lies = [f"{name}: on interface {place}{_beside(used[name, place])}" for name, place in alone.items()]
     told = False
     for one in findings:
         told = told or one.code == SINGLE_LINK
         yield replace(one, evidence=(*one.evidence, *lies)) if one.code == SINGLE_LINK else one
     if not told and any(len(places[name]) > 1 for name in alone):
-        message = f"corosync's links share one interface on {', '.join(alone)}"
+        message = f"all corosync links use the same network interface on {', '.join(alone)}"
         yield SINGLE_LINK.finding(facts.cluster or facts.here or "cluster", message, lies, link=_free(members))
 
 
@@ -46,7 +46,7 @@ def among_guests(facts: ClusterFacts, members: Membership) -> Iterator[Finding]:
         name: on for name, on in places.items() if len(set(on)) > 1 and all(place and used[name, place] for place in on)
     }
     if crowded:
-        message = f"every link of corosync goes over a bridge of guests on {', '.join(crowded)}"
+        message = f"all corosync links use bridges that also carry guest traffic on {', '.join(crowded)}"
         lies = [f"{name}: {place}{_beside(used[name, place])}" for name, on in crowded.items() for place in on]
         subject = facts.cluster or facts.here or "cluster"
         yield COROSYNC_AMONG_GUESTS.finding(subject, message, lies, link=_free(members))
@@ -76,4 +76,4 @@ def _bridges(facts: ClusterFacts) -> Counter[tuple[str, str]]:
 
 
 def _beside(guests: int) -> str:
-    return f", with {count(guests, 'guest')}" if guests else ""
+    return f", shared with {count(guests, 'guest')}" if guests else ""

@@ -44,17 +44,19 @@ class CheckReport(ClusterReport):
     Attributes:
         only: the codes that were asked for; empty for all.
         waived: findings that a waiver covers; they do not count.
-        idle_waivers: waivers that cover nothing, or have expired.
+        idle_waivers: waivers that match no finding, or have expired.
+        expired_waivers: those of the idle waivers that have expired.
     """
 
     only: tuple[str, ...]
     waived: tuple[Waived, ...]
     idle_waivers: tuple[Waiver, ...]
+    expired_waivers: tuple[Waiver, ...] = ()
 
     @property
     def about(self) -> str:
         """The codes that were asked for, and nothing that is waived."""
-        return ", ".join(self.only) or ("what is not waived" if self.waived else "")
+        return ", ".join(self.only) or ("checks that are not waived" if self.waived else "")
 
 
 class NagiosCode(IntEnum):
@@ -82,7 +84,7 @@ def nagios_report(report: CheckReport) -> NagiosReport:
     if report.nodes_read == 0:
         return _line(NagiosCode.UNKNOWN, "no node could be read", perf)
     code = NagiosCode.CRITICAL if critical else NagiosCode.WARNING if warnings else NagiosCode.OK
-    said = "; ".join(f"{one.message} [{one.code}]" for one in critical + warnings) or "nothing wrong was found"
+    said = "; ".join(f"{one.message} [{one.code}]" for one in critical + warnings) or "no problems found"
     return _line(code, said, perf)
 
 

@@ -166,11 +166,12 @@ def _row(facts: ClusterFacts, node: NodeFacts, members: Membership) -> NodeRow:
 def _unlisted(facts: ClusterFacts, peer: Peer, members: Membership) -> NodeRow:
     vms, _, containers, _ = _guest_counts(facts, peer.name, None)
     views = [viewer for part in members.partitions if peer.nodeid in part.members for viewer in part.viewers]
-    where = "not seen from here" if facts.here else "not in hosts.toml"
+    where = "not queried from this node" if facts.here else "not listed in hosts.toml"
     if views:
-        where += f"; a member for {', '.join(views)}"
+        where += f"; in the corosync membership of {', '.join(views)}"
     elif members.partitions:
-        where += f"; no member for {', '.join(viewer for part in members.partitions for viewer in part.viewers)}"
+        viewers = [viewer for part in members.partitions for viewer in part.viewers]
+        where += f"; not in the corosync membership of {', '.join(viewers)}"
     return NodeRow(
         name=peer.name,
         nodeid=peer.nodeid,
@@ -218,7 +219,7 @@ def _note(node: NodeFacts) -> str:
     if node.quorum.problem is not None:
         return "" if in_no_cluster(node) else node.quorum.problem.message
     if node.pmxcfs.problem is not None:
-        return "/etc/pve does not answer"
+        return "/etc/pve could not be read"
     if node.pmxcfs.value and not node.pmxcfs.value.mounted:
         return "/etc/pve is not mounted"
     return ""

@@ -6,6 +6,7 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.core.errors import ExitCode
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import count
 from pvefleet.status.clusters_report import ClusterRow, ClustersReport
 from pvefleet.views.rows import Cell, Column, print_rows
@@ -13,18 +14,25 @@ from pvefleet.views.rows import Cell, Column, print_rows
 _HEALTH = {ExitCode.OK: ("OK", "good"), ExitCode.WARNING: ("WARNING", "warn"), ExitCode.CRITICAL: ("CRITICAL", "bad")}
 _UNKNOWN = ("UNKNOWN", "warn")
 _QUORUM: dict[bool | None, Cell] = {True: "yes", False: ("NO", "bad"), None: ("?", "unseen")}
-_COLUMNS = (Column("CLUSTER"), Column("STATE"), Column("READ"), Column("QUORUM"), Column("WORST FINDING", gives=1))
+_COLUMNS = (
+    Column("CLUSTER"),
+    Column("STATE"),
+    Column("NODES READ"),
+    Column("QUORUM"),
+    Column("WORST FINDING", gives=1),
+)
 
 
 def print_clusters(report: ClustersReport, console: Console) -> None:
     """Print how many are well, a line for each, and how to see more of the worst."""
     well = sum(not one.exit_code for one in report.clusters)
     verdict = _HEALTH.get(report.exit_code, _UNKNOWN)
-    console.print(Text.assemble(verdict, f"  {well} of {count(len(report.clusters), 'cluster')} well\n"))
+    console.print(Text.assemble(verdict, f"  {well} of {count(len(report.clusters), 'cluster')} healthy\n"))
     print_rows(_COLUMNS, [_row(one) for one in report.clusters], console)
     if report.exit_code:
         worst = next(one for one in report.clusters if one.exit_code is report.exit_code)
-        console.print(Text.assemble(("\nnext: ", "hint"), f"fab -H @{worst.name} cluster.status"), soft_wrap=True)
+        command = f"{PROGRAM} -H @{worst.name} cluster.status"
+        console.print(Text.assemble(("\nnext: ", "hint"), command), soft_wrap=True)
 
 
 def _row(one: ClusterRow) -> list[Cell]:

@@ -65,7 +65,7 @@ class CompareReport(ClusterReport):
         sides: the winner first.
     """
 
-    about = "the configurations"
+    about = "the copies of /etc/pve"
 
     sides: tuple[Side, ...]
 
@@ -163,18 +163,21 @@ def _findings(sides: list[_Apart], shown: tuple[Side, ...]) -> Iterator[Finding]
         what = f"{len(row.undone)} change{'s' if len(row.undone) > 1 else ''}"
         evidence = [_told(one) for one in row.undone[:_SHOWN]]
         if len(row.undone) > _SHOWN:
-            evidence.append(f"and {len(row.undone) - _SHOWN} more: --json has them all")
+            evidence.append(f"and {len(row.undone) - _SHOWN} more; --json lists all")
         if side.main:
             for name in sides[0].nodes:
-                message = f"{name} would win: {what} of {losers} would be undone as soon as it is back"
+                message = f"when {name} reconnects, its /etc/pve would overwrite {what} made on {losers}"
                 yield APART_WOULD_TAKE_BACK.finding(name, message, evidence)
         else:
-            message = f"{winners} would win: {what} of {losers} would be undone"
+            message = f"on reconnecting, /etc/pve of {winners} would overwrite {what} made on {losers}"
             yield APART_WOULD_LOSE_WRITES.finding(losers, message, evidence, node=side.nodes[0])
 
 
 def _told(change: Undone) -> str:
-    return f"{change.path}, written {change.at}" if change.at else f"{change.path}, deleted: it would come back"
+    if change.at is None:
+        return f"{change.path}: deleted, but the file would reappear"
+    # Views convert timestamps that end in Z to the operator's time zone.
+    return f"{change.path}: written {change.at.replace('+00:00', 'Z')}"
 
 
 def _unanswered(facts: ClusterFacts) -> Iterator[Finding]:

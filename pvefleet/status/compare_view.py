@@ -6,9 +6,11 @@ from collections.abc import Sequence
 
 from rich.console import Console
 
+from pvefleet.core.program import PROGRAM
 from pvefleet.status.compare import CompareReport, Side
 from pvefleet.views.findings import print_findings
 from pvefleet.views.heading import print_heading
+from pvefleet.views.local_time import local_time
 from pvefleet.views.rows import Cell, Column, print_rows
 
 
@@ -26,25 +28,24 @@ def _print_sides(sides: Sequence[Side], console: Console) -> None:
     columns = [
         Column("NODES"),
         Column("VERSION", right=True),
-        Column("LAST WRITTEN, UTC", gives=1, drops=True),
-        Column("WHEN THEY MEET"),
+        Column("LAST WRITE", gives=1, drops=True),
+        Column("ON RECONNECT"),
     ]
     print_rows(columns, [_row(side, alone=len(sides) < 2) for side in sides], console)
 
 
 def _row(side: Side, *, alone: bool) -> list[Cell]:
-    outcome: Cell = ("wins", "good") if side.wins else ("loses nothing", "good")
+    outcome: Cell = ("prevails", "good") if side.wins else ("loses no changes", "good")
     if alone:
-        outcome = ("the highest version wins", "unseen")
+        outcome = ("the highest version prevails", "unseen")
     elif side.undone:
         outcome = (f"loses {len(side.undone)} changes" if len(side.undone) > 1 else "loses 1 change", "bad")
-    written = side.written.removesuffix("+00:00").replace("T", " ")
-    return [", ".join(side.nodes), str(side.version), written, outcome]
+    return [", ".join(side.nodes), str(side.version), local_time(side.written), outcome]
 
 
 def _well(report: CompareReport) -> str:
     if report.here:
-        return "Compare this version with the others': inv cluster.compare on one of them."
+        return f"To compare this version with that of another node, run on that node: {PROGRAM} cluster.compare"
     if len(report.sides) < 2:
-        return "All nodes have one configuration."
-    return "Nothing is lost when they meet: connect them."
+        return "All nodes share the same /etc/pve."
+    return "The nodes can be reconnected: no changes to /etc/pve will be lost."

@@ -96,9 +96,10 @@ def check_vouched(said: Sequence[tuple[str, Neighbours]]) -> None:
                 other, known = first.setdefault((node, kind), (witness, blob))
                 if other != witness and known != blob and key not in _vouched(said, other, node):
                     hint = (
-                        f"compare on its console: ssh-keygen -lf /etc/ssh/{_file(kind)}; then pvecm updatecerts there"
+                        f"check the key at the console of {node} with ssh-keygen -lf /etc/ssh/{_file(kind)}, "
+                        f"then run on {node}: pvecm updatecerts"
                     )
-                    raise Refused(f"{other} and {witness} vouch for different host keys of {node} ({kind})", hint=hint)
+                    raise Refused(f"{other} and {witness} have different SSH host keys for {node} ({kind})", hint=hint)
 
 
 def _vouched(said: Sequence[tuple[str, Neighbours]], witness: str, node: str) -> tuple[str, ...]:
@@ -125,9 +126,9 @@ def check_same_cluster(
         if (keys := pinned.get(entry.name)) and (vouched := (said.host_keys or {}).get(entry.pve_name))
     ]
     if not common or (alike and not any(alike)):
-        why = "its nodes have other host keys" if common else "with other nodes"
-        hint = "name another file for this one: PVEFLEET_HOSTS=FILE"
-        raise Refused(f"{path} has another cluster called {cluster.name}, {why}", hint=hint)
+        why = "whose nodes have different SSH host keys" if common else "with different nodes"
+        hint = "use a separate hosts.toml for this cluster: set PVEFLEET_HOSTS=FILE"
+        raise Refused(f"{path} already has another cluster named {cluster.name}, {why}", hint=hint)
 
 
 def check_names(inventory: Inventory, cluster: str, members: Iterable[Member]) -> None:
@@ -138,8 +139,8 @@ def check_names(inventory: Inventory, cluster: str, members: Iterable[Member]) -
             key = f"clusters.{cluster}.nodes.{cluster}-{one.entry.name}"
             line = f'{key} = {{ address = "{_text(_address(one, ()))}", pve_name = "{one.entry.name}" }}'
             raise Refused(
-                f"{inventory.path} has a node {one.entry.name} already, in cluster {taken[one.entry.name]}",
-                hint=f"give this one another key, and run it again: {line}",
+                f"{inventory.path} already has a node named {one.entry.name}, in cluster {taken[one.entry.name]}",
+                hint=f"add the node under another name with this line, then run the command again: {line}",
             )
 
 
@@ -199,7 +200,7 @@ def rows(
     for there in inventory.clusters:
         for entry in there.nodes if there.name == cluster else ():
             if entry.name not in names:
-                note = f"{cluster} does not have it; take it out of hosts.toml unless it is to join"
+                note = f"not a member of cluster {cluster}; remove the node from hosts.toml unless you plan to join it"
                 yield DiscoveredNode(entry.name, Listed.NO_MEMBER, "", "", note)
 
 
@@ -207,7 +208,7 @@ def _note(one: Member) -> str:
     if one.why:
         return one.why
     if one.said and one.said.bmc and (one.listed is None or one.listed.bmc is None):
-        return f"its BMC is at {one.said.bmc}; hosts.toml needs a login for it (docs/hosts.md)"
+        return f'found a BMC at {one.said.bmc}; to use it, add its login to the node\'s "bmc" setting in hosts.toml'
     return ""
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from pvefleet.app.registry import view_of
 from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.hosts_editing import Change
@@ -40,7 +41,8 @@ def discover(
 ) -> DiscoveryReport:
     """Find the cluster of the node at *address* and write it down, once the operator agrees; then return its status."""
     if find_spec("paramiko") is None:
-        raise UsageError("a node knows its cluster without a hosts.toml", hint="fab cluster.status")
+        hint = f"on a node, no hosts.toml is needed: {PROGRAM} cluster.status"
+        raise UsageError("cluster.discover is available only on a workstation", hint=hint)
     fleet = replace(fleet, passphrase=cache(_asker(fleet.environment)))
     file = read_hosts_file(hosts_toml_to_write(fleet.environment))
     if not plan:
@@ -93,11 +95,12 @@ def _consent(environment: Environment, path: Path, *, yes: bool) -> None:
     if yes:
         return
     if not environment.interactive:
-        raise Refused("nothing was written: there is no terminal to ask on", hint="--yes writes it without asking")
+        hint = "pass --yes to write the file without confirmation"
+        raise Refused(f"{path} was not written: there is no terminal to ask for confirmation", hint=hint)
     from pvefleet.views.prompt import ask_yes
 
     if not ask_yes(f"Write {path}?"):
-        raise Refused("nothing was written: the answer was no")
+        raise Refused(f"canceled: {path} was not written")
 
 
 def _asker(environment: Environment) -> Callable[[Path], str | None]:

@@ -13,6 +13,7 @@ from pvefleet.core.errors import NodeError, OutcomeUnknown, Refused, Unreachable
 from pvefleet.core.inventory import SLOW_NODE_SECONDS, ClusterEntry, Endpoint, GatewayEntry, Inventory, NodeEntry, meant
 from pvefleet.core.node import Node, close_all
 from pvefleet.core.node_name import same_host
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster import read_node
 from pvefleet.facts.neighbours import QUESTION, Neighbour, Neighbours, neighbours
 from pvefleet.fleet.fleet import Fleet
@@ -72,8 +73,10 @@ class Logins:
         said = self._ask_first(first)
         if not said.cluster:
             line = f'clusters.NAME.nodes.{said.name}.address = "{first.endpoint.host}"'
-            hint = f"fab cluster.wizard makes one, of nodes that hosts.toml lists, a line each: {line}"
-            raise Refused(f"{address} is {said.name}, a Proxmox VE node that is in no cluster yet", hint=hint)
+            hint = (
+                f"add a line like {line} to hosts.toml for each node, then create a cluster: {PROGRAM} cluster.wizard"
+            )
+            raise Refused(f"{address} is the Proxmox VE node {said.name}, which is not in a cluster yet", hint=hint)
         there = next((one for one in self.inventory.clusters if one.name == said.cluster), None)
         if there:
             pinned = {entry.name: [_plain(key) for key in self._known.keys(entry.name)] for entry in there.nodes}
@@ -120,8 +123,10 @@ class Logins:
             typed = typed_login(typed)
         settings = ssh_settings(typed, self.fleet.environment.variables)
         if settings.jump:
-            hint = "name the one that is reached from here: --gateway USER@HOST:PORT"
-            raise UsageError(f"{typed.host} is behind a gateway itself, and only one is gone through", hint=hint)
+            hint = "specify a gateway that is directly reachable: --gateway USER@HOST:PORT"
+            raise UsageError(
+                f"gateway {typed.host} is behind another gateway, and only one hop is supported", hint=hint
+            )
         for known in self.inventory.gateways:
             if (known.endpoint, known.user) == (settings.endpoint, settings.user):
                 return known.name
@@ -147,8 +152,8 @@ class Logins:
         if row.state is TrustState.ADDED:
             self.keys.append(key)
         elif row.state is not TrustState.KNOWN:
-            shown = f"{key.name} ({shown_at}) shows the host key {key.fingerprint} ({key.type})"
-            raise Refused(f"{shown}, which is not trusted", hint=row.note or "nothing was written")
+            shown = f"{key.name} ({shown_at}) presented the SSH host key {key.fingerprint} ({key.type})"
+            raise Refused(f"{shown}, which is not trusted", hint=row.note or "no changes were made")
 
     def _ask_first(self, entry: NodeEntry) -> Neighbours:
         from pvefleet.fleet.ssh.connect import shown_host_key, ssh_nodes
@@ -173,13 +178,13 @@ class Logins:
             node.close()
         if outcome.value is not None:
             return outcome.value
-        error = outcome.error or NodeError(entry.name, f"{entry.name} did not answer")
+        error = outcome.error or NodeError(entry.name, f"{entry.name} did not respond")
         if isinstance(error.__cause__, Refused):
             raise error.__cause__
         if isinstance(error, OutcomeUnknown):
-            raise Refused(f"{entry.name} is no Proxmox VE that can be read: {error.message}") from error
+            raise Refused(f"{entry.name} could not be read as a Proxmox VE node: {error.message}") from error
         if isinstance(error, Unreachable) and error.reason is UnreachableReason.KEY_FILE:
-            error.hint = "--identity FILE names a private key; or ssh-add one"
+            error.hint = "specify a private key with --identity FILE, or load one with ssh-add"
         raise error
 
     def _read(self, node: Node) -> Neighbours:
@@ -234,8 +239,12 @@ class Logins:
             self.keys.remove(key)
             pinned = known.keys(name)
             if pinned and all(one.base64 != key.base64 for one in pinned):
-                hint = f"if it was reinstalled, remove line {pinned[0].line} of {known.path}; otherwise do not log in"
-                raise Refused(f"{key.name} is {name}, and shows another host key than the one pinned for it", hint=hint)
+                hint = (
+                    f"if {name} was reinstalled, remove line {pinned[0].line} of {known.path}; otherwise do not log in"
+                )
+                raise Refused(
+                    f"{key.name} is node {name}, but its SSH host key differs from the trusted key", hint=hint
+                )
             if not pinned:
                 self.keys.append(replace(key, name=name))
 
@@ -271,7 +280,7 @@ class Logins:
             said: Neighbours | None = outcome.value
             why = _why(outcome.error)
             if said and not same_host(said.name, one.node.name):
-                why = f"{outcome.via} is {said.name}"
+                why = f"the host at {outcome.via} is {said.name}, not {one.node.name}"
                 said = None
             pins = [key.fingerprint for key in self.keys if key.name == one.entry.name]
             via = outcome.via if said else ""
@@ -317,7 +326,7 @@ def pin(inventory: Inventory, keys: Sequence[HostKey]) -> None:
 
 def _why(error: NodeError | None) -> str:
     if isinstance(error, Unreachable) and error.reason is UnreachableReason.HOST_KEY_UNKNOWN:
-        return f"no node that answers vouches for its host key: fab cluster.trust {error.node} shows and pins it"
+        return f"no reachable node knows this node's SSH host key; verify it with: {PROGRAM} cluster.trust {error.node}"
     return error.message.removeprefix(f"{error.node} ") if error else ""
 
 

@@ -12,13 +12,14 @@ from pvefleet.views.heading import print_headline, print_next
 from pvefleet.views.headline import headline
 
 _STYLE = {Listed.NEW: "good", Listed.CHANGED: "warn", Listed.NO_MEMBER: "warn"}
+_LABEL = {Listed.SAME: "unchanged", Listed.NO_MEMBER: "not a member"}
 _FILE = {
-    DiscoveryState.WOULD: "{} would say:",
-    DiscoveryState.WRITTEN: "{} is written.",
-    DiscoveryState.SAME: "{} says all of it already.",
+    DiscoveryState.WOULD: "Proposed content for {}:",
+    DiscoveryState.WRITTEN: "Wrote {}.",
+    DiscoveryState.SAME: "{} is already up to date.",
 }
 
-_KEYS_ALONE = "{} says all of it already; the host keys above would be pinned."
+_KEYS_ALONE = "{} is already up to date; the SSH host keys above would be trusted."
 
 
 def print_discovery(report: DiscoveryReport, console: Console) -> None:
@@ -50,8 +51,8 @@ def _print_nodes(report: DiscoveryReport, console: Console) -> None:
     table.add_column("HOST KEY", overflow="fold")
     for node in report.nodes:
         reached = Text(node.address) if node.address else Text("-", "unseen")
-        style = _STYLE.get(node.listed, "")
-        table.add_row(Text(node.name), Text(node.listed.value, style), reached, Text(node.fingerprint or "-"))
+        listed = Text(_LABEL.get(node.listed, node.listed.value), _STYLE.get(node.listed, ""))
+        table.add_row(Text(node.name), listed, reached, Text(node.fingerprint or "-"))
     console.print(table)
     for node in report.nodes:
         if node.note:

@@ -38,8 +38,8 @@ def encrypt(data: bytes, passphrase: bytes) -> bytes:
 def by_openssl(data: bytes, passphrase: bytes) -> bytes:
     """Return the same, by the program."""
     argv = (*(word for word in DECRYPT.split() if word != "-d"), "-pass", "env:PASSPHRASE")
-    here = LocalNode("this machine", {"PATH": "/usr/bin", "PASSPHRASE": os.fsdecode(passphrase)})
+    here = LocalNode("the local host", {"PATH": "/usr/bin", "PASSPHRASE": os.fsdecode(passphrase)})
     done = here.run(argv, timeout=120.0, stdin=data)
     if done.exit:
-        raise UsageError(f"nothing was encrypted: {done.error_text.strip()}")
+        raise UsageError(f"cannot encrypt the backup with openssl: {done.error_text.strip()}")
     return done.stdout

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import MOST_SECONDS
 from pvefleet.core.node import CommandResult, Node
+from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.status.execution_report import ExecReport, exec_report
 
@@ -13,8 +14,8 @@ def execute(fleet: Fleet, command: str, seconds: str) -> ExecReport:
     """Run *command*, or what stands after ``--``, through the node's ``/bin/sh`` on every target, side by side."""
     if bool(command) == bool(fleet.remainder):
         raise UsageError(
-            "cluster.exec takes one command, after -- or as --command",
-            hint="for example: fab -H pve01,pve02 cluster.exec -- uptime -p",
+            "cluster.exec requires exactly one command, either after -- or with --command",
+            hint=f"for example: {PROGRAM} -H pve01,pve02 cluster.exec -- uptime -p",
         )
     text = command or fleet.remainder
     try:
@@ -22,7 +23,7 @@ def execute(fleet: Fleet, command: str, seconds: str) -> ExecReport:
     except ValueError:
         limit = 0.0
     if not 0 < limit <= MOST_SECONDS:
-        raise UsageError(f"--timeout takes seconds between 0 and {MOST_SECONDS}, not {seconds!r}")
+        raise UsageError(f"--timeout must be more than 0 and at most {MOST_SECONDS} seconds, not {seconds!r}")
 
     def work(node: Node) -> CommandResult:
         return node.run(("/bin/sh", "-c", text), timeout=limit)

@@ -14,6 +14,7 @@ from pvefleet.cluster.membership import Membership, in_no_cluster
 from pvefleet.cluster.ssh_trust import host_key_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.versions import oldest
+from pvefleet.core.words import count
 from pvefleet.corosync.corosync_change import versions
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.health import HealthFacts
@@ -43,7 +44,7 @@ def health_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
     if off:
         subject = facts.cluster or facts.here or "cluster"
         evidence = [f"{unit} is inactive on {name}" for name, units in off.items() for unit in sorted(units)]
-        message = "HA is switched off, and no guest is under HA"
+        message = "the HA services are stopped, and no HA resources are configured"
         yield HA_SWITCHED_OFF.finding(subject, message, evidence, nodes=",".join(off))
     for node in facts.seen:
         health = node.health
@@ -56,7 +57,7 @@ def health_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
         yield from _logins(node, health)
         yield from host_key_findings(node)
         if health.synchronised.value is False:
-            yield CLOCK_NOT_KEPT.finding(node.name, f"the clock of {node.name} is not kept by NTP")
+            yield CLOCK_NOT_KEPT.finding(node.name, f"the clock on {node.name} is not synchronized by NTP")
 
 
 def _differences(facts: ClusterFacts) -> Iterator[Finding]:
@@ -81,7 +82,10 @@ def _names_agree(facts: ClusterFacts) -> Iterator[Finding]:
             seen.setdefault(resolved.name, {}).setdefault(answers, []).append(node.name)
     for name, views in seen.items():
         if len(views) > 1:
-            evidence = [f"{', '.join(sorted(ips)) or 'nothing'}: on {', '.join(nodes)}" for ips, nodes in views.items()]
+            evidence = [
+                f"resolves to {', '.join(sorted(ips)) or 'no address'} on {', '.join(nodes)}"
+                for ips, nodes in views.items()
+            ]
             message = f"{name} does not resolve to the same address on all nodes"
             asked = ",".join(node.name for node in facts.seen if node.health)
             yield NAME_RESOLVES_DIFFERENTLY.finding(name, message, evidence, nodes=asked)
@@ -93,9 +97,9 @@ def _own_name(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
         return
     own = names[0]
     if not own.addresses:
-        yield OWN_NAME_RESOLVES_WRONG.finding(node.name, f"{own.name} does not resolve on {node.name} itself")
+        yield OWN_NAME_RESOLVES_WRONG.finding(node.name, f"{node.name} cannot resolve its own hostname {own.name}")
     elif any(_loopback(one) for one in own.addresses):
-        message = f"{own.name} resolves to a loopback address on {node.name} itself"
+        message = f"{node.name} resolves its own hostname {own.name} to a loopback address"
         yield OWN_NAME_RESOLVES_WRONG.finding(node.name, message, [", ".join(own.addresses)])
 
 
@@ -109,7 +113,7 @@ def _loopback(address: str) -> bool:
 def _configuration(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
     verdict = health.conf_test.value
     if verdict is not None and not verdict.valid and not in_no_cluster(node):
-        message = f"corosync on {node.name} would not start with its corosync.conf"
+        message = f"corosync.conf on {node.name} is invalid, so corosync would fail to restart"
         yield CONF_FAILS_RESTART.finding(node.name, message, [verdict.said])
 
 
@@ -131,7 +135,7 @@ def _services(node: NodeFacts, health: HealthFacts, off: Collection[str]) -> Ite
         pmxcfs_down = unit == "pve-cluster" and node.pmxcfs.value is not None and not node.pmxcfs.value.mounted
         # That corosync is down is a finding of its own, as it is with pmxcfs.
         if state != "active" and unit != "corosync" and unit not in off and not pmxcfs_down:
-            yield SERVICE_DOWN.finding(node.name, f"{unit} is {state} on {node.name}", unit=unit)
+            yield SERVICE_DOWN.finding(node.name, f"service {unit} is {state} on {node.name}", unit=unit)
 
 
 def _links(facts: ClusterFacts, node: NodeFacts, health: HealthFacts, membership: Membership) -> Iterator[Finding]:
@@ -140,29 +144,29 @@ def _links(facts: ClusterFacts, node: NodeFacts, health: HealthFacts, membership
         for (peer, link), times in sorted(flaps(facts, node, trouble, membership).items()):
             name = membership.name_of(peer)
             often = "once" if times == 1 else f"{times} times"
-            message = f"{node.name} saw link {link} to {name} go down {often} within the last hour"
+            message = f"corosync link {link} from {node.name} to {name} went down {often} in the last hour"
             yield LINK_FLAPPED.finding(f"{node.name}-{name}/link{link}", message, nodes=f"{node.name},{name}")
         if trouble.retransmits:
-            message = f"corosync on {node.name} reported retransmits {trouble.retransmits} times within the last hour"
+            message = f"corosync on {node.name} logged {count(trouble.retransmits, 'retransmit')} in the last hour"
             yield RETRANSMITS.finding(node.name, message)
     for one in health.knet.value or ():
         if not one.connected or (node.quorum.value and one.nodeid == node.quorum.value.nodeid):
             continue
         name = membership.name_of(one.nodeid)
         subject = f"{node.name}-{name}/link{one.link}"
+        path = f"corosync link {one.link} from {node.name} to {name}"
         if one.latency_ave > _SLOW_US:
-            message = f"link {one.link} from {node.name} to {name} takes {one.latency_ave / 1000:.1f} ms"
-            yield LINK_SLOW.finding(subject, message, [f"at most {one.latency_max / 1000:.1f} ms"])
+            message = f"{path} has an average latency of {one.latency_ave / 1000:.1f} ms"
+            yield LINK_SLOW.finding(subject, message, [f"maximum latency: {one.latency_max / 1000:.1f} ms"])
         if one.mtu <= _SMALL_MTU:
-            message = f"link {one.link} from {node.name} to {name} carries {one.mtu} bytes only"
-            yield LINK_PACKETS_SMALL.finding(subject, message)
+            yield LINK_PACKETS_SMALL.finding(subject, f"{path} has an MTU of only {one.mtu} bytes")
 
 
 def _logins(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
     files = health.key_files.value
     if files is not None and (not files or files[0].startswith(_INSIDE_PVE)):
-        said = f"sshd looks in {', '.join(files) or 'no file'}"
-        yield LOGINS_DEPEND_ON_PMXCFS.finding(node.name, f"logins on {node.name} depend on pmxcfs", [said])
+        evidence = [f"sshd AuthorizedKeysFile: {', '.join(files) or 'none'}"]
+        yield LOGINS_DEPEND_ON_PMXCFS.finding(node.name, f"SSH key login to {node.name} depends on pmxcfs", evidence)
 
 
 def unanswered(node: NodeFacts) -> Iterator[Finding]:

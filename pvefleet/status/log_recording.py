@@ -46,20 +46,21 @@ def load(folder: Path, asked: Query) -> LogLook:
     try:
         frame = limits.read_frame(folder / _FRAME)
         if frame["format"] != _FORMAT:
-            raise UsageError(f"{folder} is a recording of another format ({frame['format']})")
+            raise UsageError(f"the recording in {folder} has an unsupported format ({frame['format']})")
         was = frame["asked"]
         then = Query(tuple(was["units"]), str(was["since"]), str(was["grep"]), int(was["lines"]))
         if asked != then:
             raise UsageError(
-                f"the recording in {folder} was made with other options",
-                hint=f"units {','.join(then.units)}, since {then.since}, grep {then.grep!r}, lines {then.lines}",
+                f"the recording in {folder} was made with different options",
+                hint=f"use the recorded options: units {','.join(then.units)}, since {then.since}, "
+                f"grep {then.grep!r}, lines {then.lines}",
             )
         answers = tuple(_load_node(folder, node) for node in frame["nodes"])
         return LogLook(answers, str(frame.get("cluster", "")), str(frame.get("taken_at", "")))
     except OSError as error:
         raise UsageError(f"cannot replay {folder}: {error.strerror or error}") from error
     except (ValueError, KeyError, TypeError, AttributeError, OverflowError) as error:
-        raise UsageError(f"{folder} is not a recording of journals, or a broken one: {error}") from error
+        raise UsageError(f"{folder} is not a valid recording of cluster.logs: {error}") from error
 
 
 def _save_node(outcome: Outcome[LogAnswer], folder: Path) -> dict[str, Any]:
@@ -82,7 +83,7 @@ def _save_node(outcome: Outcome[LogAnswer], folder: Path) -> dict[str, Any]:
 def _load_node(folder: Path, frame: dict[str, Any]) -> Outcome[LogAnswer]:
     name = str(frame["name"])
     if "/" in name or name.startswith("."):
-        raise ValueError(f"{name!r} is no node's name")
+        raise ValueError(f"{name!r} is not a valid node name")
     error = error_of(name, frame["error"]) if "error" in frame else None
     answer = None
     if "exit" in frame:

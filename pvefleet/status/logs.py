@@ -124,7 +124,7 @@ def understood(outcome: Outcome[LogAnswer]) -> Outcome[NodeLog]:
         lines = (line.decode("utf-8", "replace") for line in output)
         if answer.exit != 0 and (answer.exit != _NO_MATCH or said):
             why = said or f"exit status {answer.exit}"
-            error = NodeError(outcome.node, f"journalctl on {outcome.node}: {why}")
+            error = NodeError(outcome.node, f"journalctl failed on {outcome.node}: {why}")
         else:
             try:
                 # The script has hardly begun when it reads the clock: the way there is the smaller part of the doubt.
@@ -132,7 +132,7 @@ def understood(outcome: Outcome[LogAnswer]) -> Outcome[NodeLog]:
                 messages = map(_message, journal_json.read_lines(lines))
                 log = NodeLog(messages, offset, newest_first=answer.newest_first)
             except (ParseError, ValueError, IndexError) as problem:
-                error = NodeError(outcome.node, f"journalctl on {outcome.node}: {problem}")
+                error = NodeError(outcome.node, f"cannot parse the journalctl output of {outcome.node}: {problem}")
                 error.exit_code = ExitCode.NOT_UNDERSTOOD
     return Outcome(outcome.node, log, error, outcome.seconds, outcome.via)
 

@@ -12,6 +12,7 @@ from typing import IO
 
 from pvefleet.core.errors import OutcomeUnknown, UsageError
 from pvefleet.core.node import MOST_PRINTED, Node, Outcome, printed_too_much
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import script
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.status import log_recording
@@ -53,15 +54,16 @@ def query(*, unit: str, since: str, grep: str, lines: str) -> Query:
     units = tuple(one.strip() for one in unit.split(",") if one.strip()) if unit else UNITS
     for one in units:
         if not re.match(r"[A-Za-z0-9][A-Za-z0-9@:._\\-]*\Z", one):
-            raise UsageError(f"--unit takes names of systemd units, not {one!r}")
+            raise UsageError(f"--unit must be a list of systemd unit names, not {one!r}")
     if _AGE.match(since):
         when = f"-{since.replace(' ', '')}"
     elif _MOMENT.match(since):
         when = since.replace("T", " ")
     else:
-        raise UsageError(f"--since takes an age (90s, 15m, 2h, 1d) or a moment, not {since!r}", hint="--since 2h")
+        message = f"--since must be a duration (90s, 15m, 2h, 1d) or a date and time in UTC, not {since!r}"
+        raise UsageError(message, hint="for example: --since 2h")
     if not lines.isdecimal() or not 0 < int(lines) <= _MOST_LINES:
-        raise UsageError(f"--lines takes a number up to {_MOST_LINES}, not {lines!r}")
+        raise UsageError(f"--lines must be a number from 1 to {_MOST_LINES}, not {lines!r}")
     return Query(units, when, grep, int(lines), chosen)
 
 
@@ -76,7 +78,7 @@ def _ask(node: Node, query: Query, clock: Callable[[], float]) -> LogAnswer:
         try:
             length = output.seek(MOST_PRINTED + 1)
         except (EOFError, OSError, zlib.error) as error:
-            raise OutcomeUnknown(node.name, f"journalctl on {node.name}: the answer is not whole: {error}") from error
+            raise OutcomeUnknown(node.name, f"the journalctl output of {node.name} is incomplete: {error}") from error
         if length > MOST_PRINTED:
             raise printed_too_much(node.name, "journalctl")
         output.seek(0)
@@ -86,7 +88,8 @@ def _ask(node: Node, query: Query, clock: Callable[[], float]) -> LogAnswer:
 def look(fleet: Fleet, asked: Query) -> LogsReport:
     """Read every target's journal once, or a recording of that, and return the merged messages."""
     if fleet.offline is not None:
-        raise UsageError("neither a black box nor a backup holds journals", hint="the nodes do: fab cluster.logs")
+        hint = f"read the logs from the live nodes: {PROGRAM} cluster.logs"
+        raise UsageError("a black box or a configuration backup contains no system logs", hint=hint)
     if fleet.replay is not None:
         seen = log_recording.load(fleet.replay, asked)
     else:
@@ -102,7 +105,7 @@ def look(fleet: Fleet, asked: Query) -> LogsReport:
 def follow(fleet: Fleet, asked: Query) -> Iterator[LogsReport]:
     """Yield a report with the messages that are new since the last one, for ever; the caller stops by interrupting."""
     if fleet.replay is not None or fleet.record is not None:
-        raise UsageError("--follow goes on for ever: it cannot be recorded or replayed", hint="leave --follow out")
+        raise UsageError("--follow cannot be combined with --record or --replay", hint="omit --follow")
     last: dict[str, tuple[int, frozenset[str]]] = {}
     told: dict[str, str] = {}
 

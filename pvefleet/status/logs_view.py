@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from datetime import UTC, datetime
 from itertools import cycle, islice
 
 from rich.console import Console
@@ -11,6 +10,7 @@ from rich.segment import Segment, Segments
 from rich.text import Text
 
 from pvefleet.status.logs_report import LogLine, LogSource, LogsReport
+from pvefleet.views.local_time import local_time
 from pvefleet.views.untrusted_text import one_line
 from pvefleet.views.words import count
 
@@ -40,27 +40,33 @@ def print_logs(report: LogsReport, console: Console) -> Iterator[None]:
         if source.error and not source.told:
             console.print(Text(source.error, "bad"), soft_wrap=True)
         elif source.cut and not older:
-            text = f"{source.node}: only the newest {source.lines} messages; --lines shows more"
+            text = f"{source.node}: showing only the newest {source.lines} messages; use --lines to see more"
             console.print(Text(text, "warn"), soft_wrap=True)
     if older:
         console.print(Text(_not_shown(report.nodes, older, errors), "hint"), soft_wrap=True)
     if not any(source.lines or source.error or source.told for source in report.nodes):
-        console.print(Text(f"no messages of {', '.join(report.units)}", "unseen"))
+        console.print(Text(f"no log messages found for {', '.join(report.units)}", "unseen"))
 
 
 def _not_shown(nodes: Sequence[LogSource], older: int, errors: int) -> str:
     most = max(source.lines for source in nodes)
-    among = f", {count(errors, 'error')} among them" if errors else ""
+    among = f", including {count(errors, 'error')}" if errors else ""
     if any(source.cut for source in nodes):
-        return f"more than {count(older, 'older message')} not shown{among}: --lines {10 * most} shows more"
-    return f"{count(older, 'older message')} not shown{among}: --lines {most} shows all"
+        return f"more than {count(older, 'older message')} not shown{among}; use --lines {10 * most} to see more"
+    return f"{count(older, 'older message')} not shown{among}; use --lines {most} to see all"
+
+
+def _timestamp(seconds: float) -> str:
+    """Return the time of a message in the operator's time zone, with milliseconds."""
+    time, _, zone = local_time(seconds, "%Y-%m-%d %H:%M:%S.%f %Z").rpartition(" ")
+    return f"{time[:-3]} {zone}" if time else zone
 
 
 def _segments(lines: Sequence[LogLine], width: int, colours: Mapping[str, str], console: Console) -> Iterator[Segment]:
     plain = console.color_system is None
     styles = {name: console.get_style(name) for name in ("unseen", *_OF_NODES, *_STYLE.values())}
     for line in lines:
-        when = datetime.fromtimestamp(line.when, UTC).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3] + "Z"
+        when = _timestamp(line.when)
         node, program = f" {line.node:<{width}}", f" {one_line(line.program)}: "
         text = one_line(line.message).strip()
         if plain:

@@ -35,7 +35,8 @@ def prepare(fleet: Fleet, *, key_file: str, plan: bool, yes: bool) -> PrepareRep
     if plan or not changes:
         return report
     present_plan(report, view_of)
-    consent(f"Prepare {', '.join(changes)} of {fleet.cluster}?", yes=yes, environment=fleet.environment)
+    question = f"Change the sshd configuration on {', '.join(changes)} in cluster {fleet.cluster}?"
+    consent(question, yes=yes, environment=fleet.environment)
     rows: list[PrepareRow] = []
     for entry, node, found in zip(fleet.targets, fleet.target_nodes(), looks, strict=True):
         if any(row.state in _STOPS for row in rows):
@@ -55,7 +56,7 @@ def _look(fleet: Fleet, keys: dict[str, str]) -> tuple[LoginFiles, ...]:
     )
     looks = []
     for outcome in outcomes:
-        error = outcome.error or TimedOut(outcome.node, "it did not answer in time", seconds=outcome.seconds)
+        error = outcome.error or TimedOut(outcome.node, "reading the sshd settings timed out", seconds=outcome.seconds)
         looks.append(outcome.value or LoginFiles(outcome.node, (), has_key=False, refusal=error.message))
     return tuple(looks)
 
@@ -67,17 +68,18 @@ def _public_key(entry: NodeEntry, key_file: str) -> str:
             text = file.read(_MOST_BYTES).decode("utf-8", "replace")
     except OSError as error:
         raise UsageError(
-            f"cannot read the public key {path}: {error.strerror}", hint="name one: --key FILE.pub"
+            f"cannot read the public key {path}: {error.strerror}", hint="specify a public key with --key FILE.pub"
         ) from error
     lines = [line.strip() for line in text.splitlines() if line.strip() and not line.startswith("#")]
     if len(lines) != 1 or len(lines[0].split()) < 2 or "PRIVATE" in lines[0]:
-        raise UsageError(f"{path} is not a file with one public key")
+        raise UsageError(f"{path} must contain exactly one SSH public key")
     return lines[0]
 
 
 def _beside(entry: NodeEntry) -> Path:
     if entry.identity is None:
-        raise UsageError(f"hosts.toml names no identity for {entry.name}", hint="name a public key: --key FILE.pub")
+        hint = "specify a public key with --key FILE.pub"
+        raise UsageError(f'no public key to install: hosts.toml sets no "identity" for {entry.name}', hint=hint)
     return entry.identity.with_name(entry.identity.name + ".pub")
 
 

@@ -60,13 +60,14 @@ if ! said=$(sshd -t 2>&1); then undo; echo "sshd -t: $said" >&2; exit 3; fi
 first=$(sshd -T -C user="$user",host=localhost,addr=127.0.0.1 | sed -n 's/^authorizedkeysfile \\([^ ]*\\).*/\\1/p')
 if [ "$first" != "{KEYS}" ]; then
   undo
-  echo "sshd does not take {DROP_IN} first: no Include before AuthorizedKeysFile in sshd_config, or a Match block" >&2
+  echo "{DROP_IN} has no effect: sshd_config has no Include before AuthorizedKeysFile," \\
+    "or a Match block overrides the setting" >&2
   exit 3
 fi
 systemctl stop {REVERT_UNIT}.timer {REVERT_UNIT}.service >/dev/null 2>&1 || true
 if ! systemd-run --quiet --collect --unit={REVERT_UNIT} --on-active={REVERT_SECONDS} /bin/sh -c \\
   '{_RESTORE}; systemctl reload ssh'; then
-  undo; echo "the revert could not be armed" >&2; exit 3
+  undo; echo "could not start the automatic revert timer" >&2; exit 3
 fi
 systemctl reload ssh
 """
@@ -116,9 +117,9 @@ def look(node: Node, *, user: str, key: str) -> LoginFiles:
         return LoginFiles(node.name, (), False, error.message)
     lines = result.text.splitlines()
     if lines[:1] == ["broken"]:
-        return LoginFiles(node.name, (), False, "its sshd configuration is not valid as it stands: run sshd -t there")
+        return LoginFiles(node.name, (), False, f"the sshd configuration is invalid; check it on {node.name}: sshd -t")
     if len(lines) != 2 or lines[0] not in ("has-key", "no-key"):
-        return LoginFiles(node.name, (), False, "its sshd does not say which files it reads (sshd -T)")
+        return LoginFiles(node.name, (), False, "could not read the AuthorizedKeysFile setting with sshd -T")
     return LoginFiles(node.name, tuple(lines[1].split()), lines[0] == "has-key")
 
 
@@ -128,7 +129,10 @@ def planned(found: LoginFiles) -> PrepareRow:
         return PrepareRow(found.node, PrepareState.REFUSED, found.refusal)
     if found.prepared:
         return PrepareRow(found.node, PrepareState.ALREADY, f"sshd reads {KEYS} first")
-    note = f"install the key in {KEYS}, list it first in {DROP_IN}, sshd -t, arm a revert, reload ssh, log in again"
+    note = (
+        f"install the key in {KEYS}, list that file first in {DROP_IN}, validate with sshd -t, "
+        "start an automatic revert timer, reload sshd, test a new login"
+    )
     return PrepareRow(found.node, PrepareState.WOULD, note)
 
 
@@ -144,17 +148,17 @@ def prepare(node: Node, found: LoginFiles, *, user: str, key: str, login_again: 
             ("/bin/sh", "-c", _APPLY, "pvefleet-prepare", user, found.wanted), timeout=_TIMEOUT, stdin=key.encode()
         )
     except NodeError as error:
-        note = f"{error.message}; if it was changed, it puts itself back within {REVERT_SECONDS} s"
+        note = f"{error.message}; the node reverts any change automatically within {REVERT_SECONDS} s"
         return PrepareRow(node.name, PrepareState.NEEDS_HANDS, note)
     if applied.exit != 0:
         why = applied.error_text.strip() or f"exit status {applied.exit}"
         return PrepareRow(node.name, PrepareState.REFUSED, why)
     failure = _second_login(login_again)
     if failure:
-        return _put_back(node, f"a second login failed: {failure}")
+        return _put_back(node, f"the test login failed: {failure}")
     if script(node, _KEEP, timeout=_TIMEOUT).exit != 0:
-        return _put_back(node, "the revert could not be disarmed")
-    return PrepareRow(node.name, PrepareState.PREPARED, "a second login has proven it")
+        return _put_back(node, "could not cancel the automatic revert timer")
+    return PrepareRow(node.name, PrepareState.PREPARED, "verified with a new SSH login")
 
 
 def _second_login(login_again: Callable[[], Node]) -> str:
@@ -165,15 +169,15 @@ def _second_login(login_again: Callable[[], Node]) -> str:
         return error.message
     finally:
         again.close()
-    return "" if result.exit == 0 else f"true exited {result.exit}"
+    return "" if result.exit == 0 else f"the test command exited with status {result.exit}"
 
 
 def _put_back(node: Node, why: str) -> PrepareRow:
     try:
         result = script(node, _REVERT, timeout=_TIMEOUT)
     except NodeError as error:
-        note = f"{why}; putting it back: {error.message}; the node does it itself within {REVERT_SECONDS} s"
+        note = f"{why}; the revert failed: {error.message}; the node reverts automatically within {REVERT_SECONDS} s"
         return PrepareRow(node.name, PrepareState.NEEDS_HANDS, note)
     if result.exit != 0:
-        return PrepareRow(node.name, PrepareState.NEEDS_HANDS, f"{why}; putting it back: {result.error_text.strip()}")
+        return PrepareRow(node.name, PrepareState.NEEDS_HANDS, f"{why}; the revert failed: {result.error_text.strip()}")
     return PrepareRow(node.name, PrepareState.REVERTED, why)

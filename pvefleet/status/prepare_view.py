@@ -15,6 +15,12 @@ _STYLE = {
     PrepareState.NOT_TRIED: "unseen",
     PrepareState.REFUSED: "warn",
 }
+_LABEL = {
+    PrepareState.ALREADY: "already prepared",
+    PrepareState.WOULD: "prepare",
+    PrepareState.NEEDS_HANDS: "check manually",
+    PrepareState.NOT_TRIED: "skipped",
+}
 
 
 def print_prepare(report: PrepareReport, console: Console) -> None:
@@ -26,5 +32,6 @@ def print_prepare(report: PrepareReport, console: Console) -> None:
     table.add_column("PLAN" if report.planned else "RESULT", no_wrap=True)
     table.add_column("")
     for row in report.nodes:
-        table.add_row(Text(row.node), Text(row.state.value, _STYLE.get(row.state, "bad")), Text(row.note))
+        state = Text(_LABEL.get(row.state, row.state.value), _STYLE.get(row.state, "bad"))
+        table.add_row(Text(row.node), state, Text(row.note))
     console.print(table)

@@ -30,7 +30,7 @@ def storage_findings(facts: ClusterFacts) -> Iterator[Finding]:
 def _full(node: NodeFacts) -> Iterator[str]:
     free = node.preflight.free.value if node.preflight else None
     if free is not None and free < _LEAST_FREE:
-        yield f"its own disk has {size(free)} left"
+        yield f"the root disk has only {size(free)} free"
     for one in (node.room.storages.value if node.room else None) or ():
         if one.total and (used := 1 - one.available / one.total) >= _FULL:
             yield f"storage {one.name} is {used:.0%} full"

@@ -19,13 +19,13 @@ def trust(fleet: Fleet, *, gateway: str, fingerprint: str, yes: bool) -> TrustRe
     """Pin the targets' host keys, or that of a *gateway* of hosts.toml, under their names."""
     inventory = fleet.inventory
     if inventory is None:
-        raise UsageError("host keys are kept on the machine that connects, not on the node")
+        raise UsageError("cluster.trust is not available in local mode: run it on the host that connects to the nodes")
     known_gateways = {entry.name: entry for entry in inventory.gateways}
     if gateway and gateway not in known_gateways:
-        raise UsageError(f"hosts.toml lists no gateway {gateway!r}")
+        raise UsageError(f"gateway {gateway!r} is not defined in hosts.toml")
     entries: tuple[NodeEntry | GatewayEntry, ...] = (known_gateways[gateway],) if gateway else fleet.targets
     if fingerprint and len(entries) != 1:
-        raise UsageError(f"--fingerprint is about one machine, not {len(entries)}: name it by -H")
+        raise UsageError(f"--fingerprint applies to one node, but {len(entries)} are selected: select one with -H")
     rows = tuple(_one(fleet, inventory, entry, fingerprint, yes) for entry in entries)
     return TrustReport(str(inventory.known_hosts), rows)
 
@@ -51,15 +51,17 @@ def judge(fleet: Fleet, inventory: Inventory, shown_at: str, key: HostKey, *, fi
         # The server was asked for the pinned key types first. A key of another type means that it has none of them.
         pins = ", ".join(f"{pin.fingerprint} ({pin.type}, line {pin.line})" for pin in known)
         note = (
-            f"the host key does not match the pinned {pins}. If {key.name} was reinstalled, remove its lines from "
+            f"the host key does not match the trusted key {pins}. If {key.name} was reinstalled, remove its lines from "
             "the known_hosts file and run this command again"
         )
         return row(TrustState.CHANGED, note)
     if fingerprint and fingerprint != key.fingerprint:
-        return row(TrustState.MISMATCH, f"you gave {fingerprint}")
+        return row(TrustState.MISMATCH, f"the host key does not match --fingerprint {fingerprint}")
     _require_writable(inventory.known_hosts)
     if not (fingerprint or yes or _agrees(fleet, shown_at, key)):
-        note = "" if fleet.environment.interactive else "no terminal to ask on: give --fingerprint, or --yes"
+        note = (
+            "" if fleet.environment.interactive else "no terminal to ask for confirmation: pass --fingerprint or --yes"
+        )
         return row(TrustState.DECLINED, note)
     known_hosts.append(inventory.known_hosts, key)
     return row(TrustState.ADDED)
@@ -75,7 +77,10 @@ def _one(fleet: Fleet, inventory: Inventory, entry: NodeEntry | GatewayEntry, fi
         if f"{key.type} {key.base64}" in entry.host_keys:
             return TrustRow(key.name, TrustState.KNOWN, key.type, key.fingerprint, "")
         if not fingerprint:
-            note = "its cluster knows it by another key; if it was reinstalled, give the --fingerprint of its console"
+            note = (
+                "the cluster has a different host key for this node; if the node was reinstalled, read the "
+                "fingerprint at its console and pass it with --fingerprint"
+            )
             return TrustRow(key.name, TrustState.CHANGED, key.type, key.fingerprint, note)
     return judge(fleet, inventory, str(entry.endpoint), key, fingerprint=fingerprint, yes=yes)
 
@@ -101,8 +106,8 @@ def _require_writable(known_hosts: Path) -> None:
     place = next(path for path in (known_hosts, *known_hosts.parents) if os.access(path, os.F_OK))
     if not os.access(place, os.W_OK):
         raise UsageError(
-            f"the host keys in {known_hosts} are not yours to write",
-            hint='hosts.toml can name a file of each user\'s own: known_hosts = "~/.ssh/pvefleet_known_hosts"',
+            f"cannot store host keys: you have no write permission for {known_hosts}",
+            hint='set a per-user file in hosts.toml: known_hosts = "~/.ssh/pvefleet_known_hosts"',
         )
 
 
@@ -111,4 +116,4 @@ def _agrees(fleet: Fleet, shown_at: str, key: HostKey) -> bool:
         return False
     from pvefleet.views.prompt import ask_yes
 
-    return ask_yes(f"{key.name} ({shown_at}) shows {key.type} {key.fingerprint}. Trust it?")
+    return ask_yes(f"The {key.type} host key of {key.name} ({shown_at}) is {key.fingerprint}. Trust this key?")

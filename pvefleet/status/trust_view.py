@@ -27,4 +27,4 @@ def print_trust(report: TrustReport, console: Console) -> None:
     for row in report.nodes:
         if row.note:
             console.print(Text(f"{row.node}: {row.note}"))
-    console.print(Text(f"keys are kept in {report.known_hosts}", "unseen"))
+    console.print(Text(f"trusted host keys are stored in {report.known_hosts}", "unseen"))

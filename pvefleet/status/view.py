@@ -13,7 +13,7 @@ from pvefleet.cluster.status import LinksReport, LinkState, NodeRow, NodesReport
 from pvefleet.ha.view import ha_text
 from pvefleet.replication.view import summary_line
 from pvefleet.views.console import shows_all
-from pvefleet.views.heading import print_heading, print_wrong, qdevice_state, qdevice_text, quorum_text
+from pvefleet.views.heading import Line, print_heading, print_wrong, qdevice_state, qdevice_text, quorum_text
 from pvefleet.views.links import print_link_list, print_link_matrix
 from pvefleet.views.rows import Cell, Column, print_rows
 from pvefleet.views.words import age
@@ -28,9 +28,11 @@ _STATE_STYLE = {
     NodeState.NOT_SEEN: "unseen",
 }
 _STATE_WORD = {
+    NodeState.APART: "partitioned",
     NodeState.NO_COROSYNC: "no corosync",
-    NodeState.NOT_CLUSTERED: "no cluster",
-    NodeState.NOT_SEEN: "not seen",
+    NodeState.NOT_CLUSTERED: "standalone",
+    NodeState.UNREACHED: "unreachable",
+    NodeState.NOT_SEEN: "unknown",
 }
 _UNKNOWN: Cell = ("?", "unseen")
 _NOTHING: Cell = ("-", "unseen")
@@ -38,7 +40,7 @@ _NOTHING: Cell = ("-", "unseen")
 
 def print_status(report: StatusReport, console: Console) -> None:
     """Print the whole status: the cluster in some lines, nodes, links, findings."""
-    _print_head(report, console)
+    print_heading(report, status_lines(report), console)
     console.print()
     print_node_table(report.nodes, console, told=_evidence(report), qdevice=report.qdevice)
     if report.links and (shows_all(console) or not _links_well(report)):
@@ -65,27 +67,28 @@ def print_links(report: LinksReport, console: Console) -> None:
     print_wrong(report, console)
 
 
-def _print_head(report: StatusReport, console: Console) -> None:
+def status_lines(report: StatusReport) -> list[Line]:
+    """Return the summary lines above the node table: quorum, QDevice, links, HA, replication and overrides."""
     quorum = report.quorum
     on_its_own = [row.state for row in report.nodes] == [NodeState.NOT_CLUSTERED]
-    lines = [("Quorum", Text("not needed: a host on its own") if on_its_own else quorum_text(quorum))]
+    lines = [("Quorum", Text("not applicable (standalone node)") if on_its_own else quorum_text(quorum))]
     if quorum.expected != quorum.highest_expected:
         lines.append(("Expected votes", Text(f"{quorum.expected}, highest expected {quorum.highest_expected}")))
     if report.qdevice is not None:
         lines.append(("QDevice", qdevice_text(report.qdevice)))
     if report.config_version is None and not on_its_own:
-        lines.append(("Config version", Text("not the same, or not seen", "warn")))
+        lines.append(("Config version", Text("differs between nodes, or unknown", "warn")))
     if report.links and _links_well(report):
         numbers = ", ".join(str(number) for number in sorted({row.link for row in report.links}))
         down = any(node.state is NodeState.OFFLINE for node in report.nodes)
-        where = "between the nodes that are up" if down else "between all nodes"
+        where = "between all online nodes" if down else "between all nodes"
         lines.append(("Links", Text.assemble(f"{numbers}: ", ("connected", "good"), f" {where}")))
     if report.ha is not None:
         lines.append(("HA", ha_text(report.ha)))
     if report.replication is not None:
         lines.append(("Replication", summary_line(report.replication)))
     lines += [("" if number else "Overrides", Text(one.message, "warn")) for number, one in enumerate(report.overrides)]
-    print_heading(report, lines, console)
+    return lines
 
 
 def print_node_table(
@@ -100,8 +103,18 @@ def print_node_table(
 
     What the findings have *told* is not said again.
     """
+    print_rows(*node_table(nodes, detailed=detailed or shows_all(console), qdevice=qdevice), console)
+    for node in nodes:
+        if node.note and node.note not in told:
+            note = node.note if node.note.startswith(f"{node.name}: ") else f"{node.name}: {node.note}"
+            console.print(Text(note, "unseen"))
+
+
+def node_table(
+    nodes: Sequence[NodeRow], *, detailed: bool, qdevice: QdeviceRow | None
+) -> tuple[list[Column], list[list[Cell]]]:
+    """Return the columns and rows of the node table, with a last row for the QDevice."""
     columns = [*_COLUMNS]
-    detailed = detailed or shows_all(console)
     if detailed or any(node.votes not in (1, None) for node in nodes):
         columns.append(_VOTES)
     if detailed:
@@ -116,11 +129,7 @@ def print_node_table(
             "VOTES": _known(qdevice.votes),
         }
         rows.append([cells.get(column.name, _NOTHING) for column, _ in columns])
-    print_rows([column for column, _ in columns], rows, console)
-    for node in nodes:
-        if node.note and node.note not in told:
-            note = node.note if node.note.startswith(f"{node.name}: ") else f"{node.name}: {node.note}"
-            console.print(Text(note, "unseen"))
+    return [column for column, _ in columns], rows
 
 
 def _links_well(report: StatusReport) -> bool:
@@ -160,7 +169,7 @@ _COLUMNS: tuple[_NodeColumn, ...] = (
     (Column("QUORUM"), lambda node: _good(node.quorate, "yes", "NO")),
     (Column("VMS", gives=1, drops=True), lambda node: _guests(node.vms_running, node.vms)),
     (Column("CTS", gives=1, drops=True), lambda node: _guests(node.containers_running, node.containers)),
-    (Column("UP", gives=3, drops=True), lambda node: _known(node.uptime_seconds, age)),
+    (Column("UPTIME", gives=3, drops=True), lambda node: _known(node.uptime_seconds, age)),
     (Column("VERSION", gives=4, drops=True), lambda node: _known(node.version or None)),
     (
         Column("ADDRESSES", gives=2, drops=True),
