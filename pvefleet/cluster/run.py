@@ -200,6 +200,8 @@ class RunStep:
         phase: the journal's last word on it; ``waiting`` where there is none.
         why: what was seen.
         at: when, UTC ISO 8601 text; empty where nothing happened.
+        awaits: the ``--confirm`` text that a paused runbook step waits for.
+        check_only: the step has no commands; it verifies or waits.
     """
 
     id: str
@@ -207,6 +209,8 @@ class RunStep:
     phase: str
     why: str
     at: str
+    awaits: str = ""
+    check_only: bool = False
 
 
 def says(line: str, command: str) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import lru_cache
@@ -15,6 +16,9 @@ from pvefleet.engine.drive import ENDED, History, Phase
 
 FORMAT = 2
 """Raised when a journal of an older pvefleet could be misread. Every earlier one is read."""
+
+_AWAITS, _BY = "it waits for: ", " by "
+"""Part of the journal format: two values are stored inside ``Entry.why``, and other releases read them there."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +78,32 @@ class Entry:
         """One line of JSON."""
         return _line(encode(self))
 
+    @property
+    def awaits(self) -> str:
+        """The ``--confirm`` text that a paused runbook step waits for, or empty."""
+        is_waiting = self.phase == Phase.PAUSED and self.why.startswith(_AWAITS)
+        return self.why.removeprefix(_AWAITS) if is_waiting else ""
+
+    @property
+    def owner(self) -> str:
+        """Who has taken the run over, for an entry of phase :data:`TAKEN`; otherwise empty."""
+        return self.why.partition(_BY)[2] if self.phase == TAKEN else ""
+
+    @property
+    def reason(self) -> str:
+        """``why`` as an operator is shown it."""
+        return f"waiting for --confirm {shlex.quote(self.awaits)}" if self.awaits else self.why
+
+
+def awaiting(text: str) -> str:
+    """Return the ``why`` of a paused step that waits for this ``--confirm`` text."""
+    return f"{_AWAITS}{text}"
+
+
+def taken_by(goal: RunState, owner: str) -> str:
+    """Return the ``why`` of the entry with which *owner* starts or takes over a run."""
+    return f"{goal}{_BY}{owner}"
+
 
 TAKEN = "taken"
 """Phase of the entry that a process writes when it has taken a run up."""
@@ -89,9 +119,9 @@ def read_header(text: str) -> Header:
     """Return the header that *text* holds; raise BadJournal where it is none, or of a newer format."""
     data = _json(text)
     if not isinstance(data, dict) or type(data.get("format")) is not int:
-        raise BadJournal("not a journal's header")
+        raise BadJournal("invalid journal header")
     if data["format"] > FORMAT:
-        raise BadJournal("a newer version of pvefleet wrote it")
+        raise BadJournal("the journal was written by a newer version of pvefleet")
     # Format 1 did not say which cluster it is of: the fingerprint takes its default.
     return decode(Header, data | {"format": FORMAT})
 
@@ -168,4 +198,4 @@ def _json(text: str) -> Any:
     try:
         return json.loads(text)
     except json.JSONDecodeError as error:
-        raise BadJournal(f"not JSON: {error.msg}") from None
+        raise BadJournal(f"invalid JSON: {error.msg}") from None

@@ -21,7 +21,7 @@ from pvefleet.engine.conductor import Conductor
 from pvefleet.engine.copies import KnownRun
 from pvefleet.engine.drive import History, Phase, Stopped
 from pvefleet.engine.guard import Guard
-from pvefleet.engine.journal import FORMAT, TAKEN, Entry, Header, history
+from pvefleet.engine.journal import FORMAT, TAKEN, Entry, Header, history, taken_by
 from pvefleet.engine.lease import Lease
 from pvefleet.engine.observations import Looks
 from pvefleet.engine.planning import Planned, plan_calmly
@@ -133,7 +133,7 @@ def _header(planned: Planned, site: Site, mine: Lease, holders: Sequence[Node], 
 def _begin(conductor: Conductor) -> None:
     """Keep the header and the first entry here and on every node, before the first intent."""
     site, mine, holders, header = conductor.site, conductor.lease, conductor.holders, conductor.header
-    first = conductor.entry("", TAKEN, f"{RunState.DONE} by {site.owner}")
+    first = conductor.entry("", TAKEN, taken_by(RunState.DONE, site.owner))
     try:
         copies.keep_header(site.folder, header)
         copies.keep(site.folder, header.id, [first])
@@ -214,7 +214,7 @@ def _perform(
     try:
         with copies.at_work(site.folder, run):
             if not conductor.entries:
-                conductor.note(TAKEN, f"{goal} by {site.owner}")
+                conductor.note(TAKEN, taken_by(goal, site.owner))
             stops = conductor.play(lanes, before, stops_all=procedure.stops_all)
             now = _outcome(stops, (*past, *conductor.entries), goal, lanes, stops_all=procedure.stops_all)
             summary = f"run {run}: {header.procedure} {now}"
