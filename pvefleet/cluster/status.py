@@ -175,6 +175,8 @@ class StatusReport(ClusterReport):
         replication: replication in a line; None where it was not asked for.
     """
 
+    about = "basic checks"
+
     config_version: int | None
     quorum: QuorumRow
     qdevice: QdeviceRow | None

@@ -43,7 +43,7 @@ LOGIN_REFUSED = Kind(
     "SSH login was refused",
     "The node rejected the SSH key. This also happens when pmxcfs is stopped, because root's authorized_keys is a "
     "symlink into /etc/pve.",
-    "If the key is correct, pmxcfs may be stopped. Start it at the console, on {subject}: `systemctl start "
+    "If the key is correct, pmxcfs may be stopped; start it at the console on {subject}: `systemctl start "
     "pve-cluster`. When the node has recovered, make SSH login independent of pmxcfs: `pvefleet -H {subject} "
     "node.prepare`",
 )
@@ -114,9 +114,9 @@ LOGIN_NOT_ROOT = Kind(
     "SSH user has no root privileges",
     "Reading and changing Proxmox VE files, corosync and guests requires root, and this user cannot run sudo without "
     "a password.",
-    'Set user = "root" for {subject} in hosts.toml. Alternatively, allow passwordless sudo (replace USER with the '
-    'login name) as root on {subject}: `echo "USER ALL=(ALL) NOPASSWD: ALL" >/etc/sudoers.d/pvefleet`. Then check '
-    "again: `pvefleet -H {subject} cluster.nodes`",
+    'Set user = "root" for {subject} in hosts.toml. If you must log in as another USER, allow passwordless sudo, as '
+    'root on {subject}: `echo "USER ALL=(ALL) NOPASSWD: ALL" >/etc/sudoers.d/pvefleet`. Then check again: `pvefleet '
+    "-H {subject} cluster.nodes`",
 )
 
 PEERS_KNOW_OLD_HOST_KEY = Kind(

@@ -42,9 +42,10 @@ APART_WOULD_TAKE_BACK = Kind(
     "The node's copy of /etc/pve has a higher version because it was changed in isolation, with lowered expected "
     "votes or with pmxcfs in local mode. When nodes reconnect, the highest version replaces all others, regardless of "
     "quorum. Guests that were moved off the node would belong to it again and could run twice.",
-    "Keep {subject} isolated, and move its pmxcfs database aside, on {subject}: `systemctl stop pve-cluster corosync "
-    "&& mkdir /root/old-pve && mv /var/lib/pve-cluster/config.db* /root/old-pve/`. Then reconnect the node and start "
-    "the services on {subject}: `systemctl start corosync pve-cluster`",
+    "Keep {subject} isolated and, if the cluster's copy is the correct one, move the node's pmxcfs database aside on "
+    "{subject}: `systemctl stop pve-cluster corosync && mkdir /root/old-pve && mv /var/lib/pve-cluster/config.db* "
+    "/root/old-pve/`. Then reconnect the node and start the services on {subject}: `systemctl start corosync "
+    "pve-cluster`",
 )
 
 APART_WOULD_LOSE_WRITES = Kind(

@@ -46,7 +46,7 @@ def check_report(
     """
     for wanted in only:
         if not wanted or not any(entry.code.startswith(wanted) for entry in CATALOGUE):
-            hint = f"list the finding codes: {PROGRAM} explain"
+            hint = f"list the codes of an area, for example: {PROGRAM} explain QUO"
             raise UsageError(f"--only {wanted!r} does not match any finding code", hint=hint)
     members = membership(facts)
     found = [

@@ -10,9 +10,11 @@ from rich.text import Text
 
 from pvefleet.cluster.report import ClusterReport, QdeviceRow
 from pvefleet.cluster.status import LinksReport, LinkState, NodeRow, NodesReport, NodeState, StatusReport
+from pvefleet.core.errors import ExitCode
+from pvefleet.core.program import PROGRAM
 from pvefleet.ha.view import ha_text
 from pvefleet.replication.view import summary_line
-from pvefleet.views.console import shows_all
+from pvefleet.views.console import print_advice, shows_all
 from pvefleet.views.heading import Line, print_heading, print_wrong, qdevice_state, qdevice_text, quorum_text
 from pvefleet.views.links import print_link_list, print_link_matrix
 from pvefleet.views.rows import Cell, Column, print_rows
@@ -48,6 +50,10 @@ def print_status(report: StatusReport, console: Console) -> None:
         print_link_matrix(report.links, [node.name for node in report.nodes], console)
     console.print()
     print_wrong(report, console)
+    if report.exit_code is ExitCode.OK:
+        # Guest configurations, storage, Ceph and certificates take longer to read and are left to cluster.check.
+        console.print(Text("Not checked: HA failover readiness, storage, Ceph, certificates, services.", "unseen"))
+        print_advice("Complete daily check: ", f"{PROGRAM} cluster.check", console)
 
 
 def print_nodes(report: NodesReport, console: Console) -> None:

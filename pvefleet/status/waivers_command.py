@@ -51,6 +51,6 @@ def _waiver(path: Path, number: int, row: Any) -> Waiver:
         if not isinstance(row.get(key, ""), str):
             raise UsageError(f"{where}: {key} must be a string")
     if row["code"] not in {entry.code for entry in CATALOGUE}:
-        hint = f"list the finding codes: {PROGRAM} explain"
+        hint = f"list the codes of an area, for example: {PROGRAM} explain QUO"
         raise UsageError(f"{where}: unknown finding code {row['code']}", hint=hint)
     return Waiver(row["code"], row.get("subject", ""), row["owner"], row["reason"], expires.isoformat())
