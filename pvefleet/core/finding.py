@@ -28,6 +28,8 @@ class Finding:
         fix: what to do next, ending in a command to paste.
         acceptable: may an operator take this risk by name (``--accept``)?
         commands: the command lines that *fix* contains, in order.
+        affected: the guests (as VMIDs) or systemd units that the finding covers, for code that combines findings.
+            Most findings leave it empty.
     """
 
     code: str
@@ -38,6 +40,7 @@ class Finding:
     fix: str = ""
     acceptable: bool = False
     commands: tuple[str, ...] = ()
+    affected: tuple[str, ...] = ()
 
 
 def fix_parts(fix: str, commands: Sequence[str]) -> list[tuple[str, bool]]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.program import with_program_name
@@ -69,7 +69,14 @@ class Kind(str):
         return _filled(self.fix, {})
 
     def finding(
-        self, subject: str, message: str, evidence: Sequence[str] = (), *, fix: str = "", **names: Named
+        self,
+        subject: str,
+        message: str,
+        evidence: Sequence[str] = (),
+        *,
+        fix: str = "",
+        affected: Iterable[object] = (),
+        **names: Named,
     ) -> Finding:
         """Return a finding of this kind.
 
@@ -78,12 +85,16 @@ class Kind(str):
             message: one sentence for the operator, without a trailing full stop.
             evidence: what was seen, and where.
             fix: in the place of the kind's own, where what was seen asks for something else; with placeholders as well.
+            affected: the VMIDs or systemd units that the finding covers.
             names: what the placeholders of the fix stand for, beside ``{subject}``.
         """
         values = {name: _pasted(value) for name, value in {"subject": subject, **names}.items()}
         template = fix or self.fix
         text, commands = _filled(_plain(template), values), _commands(template, values)
-        return Finding(self.code, self.severity, subject, message, tuple(evidence), text, self.acceptable, commands)
+        covered = tuple(map(str, affected))
+        return Finding(
+            self.code, self.severity, subject, message, tuple(evidence), text, self.acceptable, commands, covered
+        )
 
     def retold(self, text: str, fix: str) -> str:
         """Return *text*, the kind's fix in another language, with the names that a finding's *fix* has.

@@ -135,7 +135,8 @@ def _services(node: NodeFacts, health: HealthFacts, off: Collection[str]) -> Ite
         pmxcfs_down = unit == "pve-cluster" and node.pmxcfs.value is not None and not node.pmxcfs.value.mounted
         # That corosync is down is a finding of its own, as it is with pmxcfs.
         if state != "active" and unit != "corosync" and unit not in off and not pmxcfs_down:
-            yield SERVICE_DOWN.finding(node.name, f"service {unit} is {state} on {node.name}", unit=unit)
+            message = f"service {unit} is {state} on {node.name}"
+            yield SERVICE_DOWN.finding(node.name, message, affected=(unit,), unit=unit)
 
 
 def _links(facts: ClusterFacts, node: NodeFacts, health: HealthFacts, membership: Membership) -> Iterator[Finding]:
