@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from operator import attrgetter
 
 from pvefleet.certificates.checks import certificate_findings
 from pvefleet.cluster import ceph_health
@@ -13,8 +14,10 @@ from pvefleet.cluster.unread_sources import timeout_findings
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.subject import same_subject
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.catalogue import CATALOGUE
+from pvefleet.findings.ha import GUEST_BOUND_TO_ITS_NODE
 from pvefleet.findings.health import SERVICE_DOWN
 from pvefleet.findings.replication import NOT_REPLICATED
 from pvefleet.guests.guest_findings import guest_findings
@@ -65,14 +68,21 @@ def check_report(
     # Several checks read the same source, and each reports its failure.
     found += source_findings(facts)
     found = list(dict.fromkeys(adjust_for_overload(facts, [*found, *timeout_findings(facts, found)])))
-    asked_for = _once(selected(facts, members, found, only) if only else found)
-    open_, waived = _apply(by_severity(asked_for), [one for one in waivers if one.expires >= facts.taken_at[:10]])
-    used = {id(one.waiver) for one in waived}
+    asked_for = by_severity(_without_duplicates(selected(facts, members, found, only) if only else found))
+    expired = tuple(waiver for waiver in waivers if waiver.expires < facts.taken_at[:10])
+    valid = [waiver for waiver in waivers if waiver not in expired]
+    covers = [(finding, _covering_waivers(finding, valid)) for finding in asked_for]
+    open_ = [finding for finding, covering in covers if not covering]
+    waived = tuple(
+        Waived(finding, min(covering, key=attrgetter("expires"))) for finding, covering in covers if covering
+    )
+    used = {id(waiver) for _, covering in covers for waiver in covering}
     return CheckReport(
         **common(facts, open_, complete=True),
         only=tuple(only),
         waived=waived,
         idle_waivers=tuple(waiver for waiver in waivers if id(waiver) not in used) if not only else (),
+        expired_waivers=expired if not only else (),
     )
 
 
@@ -82,26 +92,30 @@ def _of_guests(facts: ClusterFacts, members: Membership) -> Iterator[Finding]:
         yield from guest_findings(facts, members, inventory, inventory.guests)
 
 
-def _once(findings: Sequence[Finding]) -> Sequence[Finding]:
-    """Leave out what a finding about HA tells with more: a daemon that is down, guests that no other node could run."""
-    of_ha = [one for one in findings if one.code.startswith("HAV")]
-    down = {f"{said} on {one.subject}" for one in of_ha for said in one.evidence}
-    bound = {said.partition(" ")[0].partition(":")[2] for one in of_ha for said in one.evidence}
-    return [
-        one
-        for one in findings
-        if not (one.code == SERVICE_DOWN and one.message in down)
-        and not (one.code == NOT_REPLICATED and bound.issuperset(said.partition(" ")[0] for said in one.evidence))
-    ]
+def _without_duplicates(findings: Sequence[Finding]) -> Sequence[Finding]:
+    """Drop the findings about stopped services and unreplicated guests that a finding about HA already covers."""
+    about_ha = [finding for finding in findings if finding.code.startswith("HAV")]
+    on_node = {(finding.subject, unit) for finding in about_ha for unit in finding.affected}
+    bound = {vmid for finding in about_ha if finding.code == GUEST_BOUND_TO_ITS_NODE for vmid in finding.affected}
+
+    def is_covered(finding: Finding) -> bool:
+        if finding.code == SERVICE_DOWN:
+            return any((finding.subject, unit) in on_node for unit in finding.affected)
+        return finding.code == NOT_REPLICATED and bool(finding.affected) and bound.issuperset(finding.affected)
+
+    return [finding for finding in findings if not is_covered(finding)]
 
 
-def _apply(findings: Sequence[Finding], waivers: Sequence[Waiver]) -> tuple[tuple[Finding, ...], tuple[Waived, ...]]:
-    open_: list[Finding] = []
-    waived: list[Waived] = []
-    for one in findings:
-        cover = next((w for w in waivers if w.code == one.code and w.subject in ("", one.subject)), None)
-        if cover is None:
-            open_.append(one)
-        else:
-            waived.append(Waived(one, cover))
-    return tuple(open_), tuple(waived)
+def _covering_waivers(finding: Finding, waivers: Sequence[Waiver]) -> list[Waiver]:
+    """Return the waiver for the finding's subject, or else one for each affected guest; none if a guest has none."""
+    candidates = [waiver for waiver in waivers if waiver.code == finding.code]
+
+    def find(subject: str) -> Waiver | None:
+        return next(
+            (waiver for waiver in candidates if not waiver.subject or same_subject(waiver.subject, subject)), None
+        )
+
+    if whole := find(finding.subject):
+        return [whole]
+    each = [waiver for name in finding.affected if (waiver := find(name))]
+    return each if len(each) == len(finding.affected) else []

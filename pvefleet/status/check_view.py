@@ -5,7 +5,8 @@ from __future__ import annotations
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.status.check_report import CheckReport, NagiosReport
+from pvefleet.core.finding import Finding
+from pvefleet.status.check_report import CheckReport, NagiosReport, Waiver
 from pvefleet.views.heading import print_heading, print_wrong
 from pvefleet.views.words import count
 
@@ -23,9 +24,27 @@ def print_check(report: CheckReport, console: Console) -> None:
         until = f"until {waiver.expires}, {waiver.owner}: {waiver.reason}"
         console.print(Text(f"{one.finding.code}  {one.finding.message} ({until})", "unseen"))
     for waiver in report.idle_waivers:
-        about = f" {waiver.subject}" if waiver.subject else ""
-        text = f"waiver {waiver.code}{about} of {waiver.owner} covers nothing, or ended on {waiver.expires}: remove it"
-        console.print(Text(text, "warn"))
+        console.print(Text(_idle_waiver_text(report, waiver), "warn"))
+
+
+def _idle_waiver_text(report: CheckReport, waiver: Waiver) -> str:
+    """Return why a waiver has no effect; for a wrong subject, with the subjects that would match."""
+    subject = f", subject {waiver.subject}" if waiver.subject else ""
+    name = f"The waiver for {waiver.code} (owner {waiver.owner}{subject})"
+    if waiver in report.expired_waivers:
+        return f"{name} expired on {waiver.expires}. Renew or remove the waiver."
+    findings = (*report.findings, *(waived.finding for waived in report.waived))
+    subjects = dict.fromkeys(_subject_text(finding) for finding in findings if finding.code == waiver.code)
+    if not subjects:
+        return f"{name} matches no finding. Remove the waiver."
+    return f"{name} is not applied to any finding. Current subjects of {waiver.code}: {'; '.join(subjects)}."
+
+
+def _subject_text(finding: Finding) -> str:
+    if not finding.affected:
+        return finding.subject
+    each = "one waiver for each of " if len(finding.affected) > 1 else ""
+    return f"{finding.subject} (or {each}{', '.join(finding.affected)})"
 
 
 def print_nagios(report: NagiosReport, console: Console) -> None:
