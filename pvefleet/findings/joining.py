@@ -6,27 +6,28 @@ from pvefleet.findings.kind import Kind
 
 JOIN_TAKEN_UP = Kind(
     "JOI-I-0001",
-    "a join is taken up where it broke off",
-    "The cluster's nodelist has the node, which is no member: it is taken out again and joins anew, or gets what "
-    "it still lacks.",
-    "Nothing else has to be done: fab -H {subject} cluster.join",
+    "incomplete join will be resumed",
+    "The node is in the corosync nodelist but is not a member. The join either removes the stale entry and starts "
+    "again, or completes the missing steps.",
+    "No other action is needed. Run the join: `pvefleet -H {subject} cluster.join`",
 )
 
 ONLY_MEMBER_MAY_RESET = Kind(
     "JOI-W-0002",
-    "the only member would reset itself if the second one did not come up",
-    "A cluster of one has no quorum from the moment when it lists a second node until that is up: some seconds. If "
-    "it took a minute, the first one's watchdog would fire, because HA is active there.",
-    "Accept the risk, or disarm HA first, on {subject}: ha-manager crm-command disarm-ha freeze",
+    "the only member would self-fence if the second node did not come online",
+    "A single-node cluster is not quorate from the moment a second node is added to the nodelist until that node is "
+    "online, usually for a few seconds. HA is active on the first node, so its watchdog would reset it if this took a "
+    "minute.",
+    "Accept this finding, or first disarm HA on {subject}: `ha-manager crm-command disarm-ha freeze`",
     acceptable=True,
 )
 
 OWN_KEY_UNKNOWN = Kind(
     "JOI-W-0003",
-    "our own key is not known",
-    "A node that joins accepts the cluster's keys and no longer its own. The key that we log in with would be put "
-    "among them, but its public half was found neither beside the private one nor in the SSH agent.",
-    "Write its public half beside it (ssh-keygen -y -f KEY >KEY.pub), or the way into {subject} closes. Then: fab -H "
-    "{subject} cluster.join",
+    "public key of the SSH login is unknown",
+    "After a join, the node accepts the cluster's authorized keys instead of its own. Your login key is normally "
+    "added to them, but its public key was found neither next to the private key nor in ssh-agent.",
+    "To keep SSH access to {subject}, write the public key next to the private key on your workstation: `ssh-keygen "
+    "-y -f KEY >KEY.pub`. Then run the join: `pvefleet -H {subject} cluster.join`",
 )
 """What ``cluster.join`` says beyond the preflight."""

@@ -4,129 +4,135 @@ from pvefleet.findings.kind import Kind
 
 NOT_A_NODE_OF_CLUSTER = Kind(
     "REM-E-0001",
-    "not a node of the cluster",
-    "Neither the nodelist nor anything in /etc/pve names it: it was removed already, or was never in.",
-    "Take {subject} out of hosts.toml, then: fab cluster.nodes",
+    "node is not in the cluster",
+    "Neither the corosync nodelist nor /etc/pve refers to the node. The node was already removed or has never joined.",
+    "Remove {subject} from hosts.toml, then check the remaining nodes: `pvefleet cluster.nodes`",
 )
 
 LEAVING_NODE_HAS_GUESTS = Kind(
     "REM-E-0002",
-    "the node has guests",
-    "A guest on a node that leaves is lost to the cluster: its configuration stays in the directory of a node "
-    "that is gone, and its local disks go with the machine.",
-    "HA moves its own guests when it is told to, with the commands shown. The others: fab guest.migrate --guests "
-    "@node-{subject} --to {target}",
+    "node to be removed still has guests",
+    "The cluster would lose these guests: their configurations stay in the directory of the removed node, and their "
+    "local disks leave with the node.",
+    "Migrate HA guests with the ha-manager commands in the evidence. Migrate the other guests: `pvefleet "
+    "guest.migrate --guests @node-{subject} --to {target}`",
 )
 
 REPLICATION_TARGET_LEAVES = Kind(
     "REM-E-0003",
-    "replication sends to the node",
-    "Once its target has left the cluster a replication job cannot be taken back cleanly any more. A replicated "
-    "guest that is migrated away begins to replicate back to where it was.",
-    "Delete each of the jobs first: fab replication.delete {job}",
+    "node to be removed is a replication target",
+    "A replication job cannot be deleted cleanly after its target node has left the cluster. Note that migrating a "
+    "replicated guest to its target reverses the job, which then replicates to the previous node.",
+    "Delete each of these replication jobs first: `pvefleet replication.delete {job}`",
 )
 
 CEPH_ON_LEAVING_NODE = Kind(
     "REM-E-0004",
-    "Ceph runs on the node",
-    "Its monitors and OSDs are counted on by the Ceph cluster, which Proxmox VE's own removal does not look at.",
-    "Wait for HEALTH_OK, then destroy OSDs, monitor and manager there (pveceph osd destroy, mon destroy, mgr "
-    "destroy), and ceph osd crush remove {name}. First, on {subject}: ceph osd out $(ceph osd ls-tree {name})",
+    "node to be removed runs Ceph services",
+    "The Ceph cluster depends on the node's monitors and OSDs, and pvecm delnode does not check for them.",
+    "Remove Ceph from the node in this order: mark its OSDs out, wait for HEALTH_OK, destroy its OSDs, monitor and "
+    "manager (pveceph osd destroy, mon destroy, mgr destroy), and remove it from the CRUSH map (ceph osd crush remove "
+    "{name}). Start on {subject}: `ceph osd out $(ceph osd ls-tree {name})`",
 )
 
 CONFIGURATION_NAMES_NODE = Kind(
     "REM-W-0005",
-    "the configuration names the node",
-    "These settings stay as they are: a removal takes only the node's directory and keys out of /etc/pve.",
-    "Change them with the commands shown, before or after. What still names it then, on {node}: grep -rw {name} "
-    "/etc/pve --include=*.cfg",
+    "cluster configuration refers to the node to be removed",
+    "These settings are not changed: the removal deletes only the node's directory and SSH keys from /etc/pve.",
+    "Change the settings with the commands in the evidence, before or after the removal. Search for remaining "
+    "references on {node}: `grep -rw {name} /etc/pve --include=*.cfg`",
 )
 
 MUST_NOT_BOOT_AGAIN = Kind(
     "REM-W-0006",
-    "it must never boot here again with this disk",
-    "A node that was removed still has the cluster's key, its configuration and a copy of /etc/pve. Booted again "
-    "it looks for the cluster, and its HA, replication and shared storage are set up as before.",
-    "Keep {subject} off. Before it is used again, wipe its disk; or boot it, and: fab -H {subject} cluster.reset",
+    "removed node must not boot with its current installation",
+    "A removed node still has the cluster's corosync key, configuration and a copy of /etc/pve. If the node boots, it "
+    "tries to contact the cluster, with HA, replication and shared storage still configured.",
+    "Keep {subject} powered off. Before you reuse the node, wipe its disk, or boot it and remove its cluster "
+    "configuration: `pvefleet -H {subject} cluster.reset`",
 )
 
 OFF_UNPROVABLE = Kind(
     "REM-E-0007",
-    "nothing would prove that it is off",
-    "A node has to be off before it is removed, and hosts.toml names no management controller (BMC) that could say so.",
-    "Shut it down, go and look, then: fab cluster.remove {subject} --dead --off {subject}='how you know'",
+    "power-off of the node cannot be verified",
+    "A node must be powered off before it is removed, and hosts.toml lists no management controller (BMC) that could "
+    "confirm its power state.",
+    "Shut down {subject}, check yourself that it is powered off, then remove it: `pvefleet cluster.remove {subject} "
+    "--dead --off {subject}='how you checked'`",
 )
 
 NODE_DOES_NOT_TAKE_PART = Kind(
     "REM-E-0008",
-    "the node does not take part",
-    "It does not answer, or is no member, so it cannot be shut down and watched.",
-    "If it is down for good: fab cluster.remove {subject} --dead",
+    "node to be removed is unreachable or offline",
+    "The node is unreachable or not in the corosync membership, so it cannot be shut down in a controlled way.",
+    "If {subject} is permanently down, remove it as a dead node: `pvefleet cluster.remove {subject} --dead`",
 )
 
 NODE_NOT_DEAD = Kind(
     "REM-E-0009",
-    "the node is not dead",
-    "It is a member: what is done with --dead is for nodes that are down.",
-    "fab cluster.remove {subject}",
+    "node given with --dead is running",
+    "The node is still active in the cluster. The --dead option is only for nodes that are down.",
+    "Remove the node without --dead: `pvefleet cluster.remove {subject}`",
 )
 
 GUESTS_STAY_BEHIND = Kind(
     "REM-W-0010",
-    "guests stay behind",
-    "Their configurations are kept in the directory of the node that is gone. Nothing starts them from there but "
-    "HA, which moves its own guests once it has given the node up.",
-    "Afterwards each has to be moved by hand: mv -n inside /etc/pve/nodes, to a node that has its disks. Before the "
-    "removal, have them run on elsewhere: fab guest.failover {subject} --plan",
+    "guests remain assigned to the removed node",
+    "The guest configurations are kept in the directory of the removed node. HA recovers HA guests after it has "
+    "fenced the node; the other guests cannot be started from that directory.",
+    "After the removal, you would have to move each guest configuration manually (mv -n within /etc/pve/nodes) to a "
+    "node that has its disks. To avoid this, fail over the guests first: `pvefleet guest.failover {subject} --plan`",
 )
 
 QDEVICE_GOES_TOO = Kind(
     "REM-W-0011",
-    "the QDevice is taken out as well",
-    "Proxmox VE wants it removed whenever the number of nodes changes: its votes are reckoned for the old one. "
-    "Where a node that lives leaves an even number, it is set up again at the end. It cannot be removed while "
-    "somebody is away.",
-    "After dead nodes, with an even number left: fab cluster.qdevice-setup {server}",
+    "QDevice must be removed with the node",
+    "Proxmox VE requires the QDevice to be removed whenever the number of nodes changes, because its votes are "
+    "calculated for that number. If you remove a running node and an even number of nodes remains, the QDevice is set "
+    "up again automatically. The QDevice cannot be removed while any node is offline.",
+    "If you remove dead nodes and an even number of nodes remains, set up the QDevice again afterwards: `pvefleet "
+    "cluster.qdevice-setup {server}`",
 )
 
 NODE_WOULD_MISS_CHANGE = Kind(
     "REM-W-0012",
-    "another node would miss the change",
-    "It is away, and keeps a nodelist that nobody else has any more: its corosync ends as soon as it starts.",
-    "Wait until {subject} is back. Or accept it, and afterwards: fab cluster.refresh-node {subject}",
+    "offline node would miss the nodelist change",
+    "The offline node would keep an outdated nodelist, so its corosync would exit immediately after starting.",
+    "Wait until {subject} is back online. Alternatively, accept this finding and update the node afterwards: "
+    "`pvefleet cluster.refresh-node {subject}`",
     acceptable=True,
 )
 
 NOBODY_LEFT = Kind(
     "REM-E-0013",
-    "nobody would be left",
-    "The last node cannot take itself out of its cluster.",
-    "To make it a node without a cluster: fab -H {subject} cluster.reset",
+    "no cluster member would remain",
+    "The last node of a cluster cannot be removed from it.",
+    "To make {subject} a standalone node, reset it: `pvefleet -H {subject} cluster.reset`",
 )
 
 WATCHDOG_WOULD_FIRE = Kind(
     "REM-E-0014",
-    "a watchdog would fire meanwhile",
-    "Those who stay have no quorum from when the node is off until it is out of the nodelist. A node whose "
-    "watchdog is armed resets itself within that time.",
-    "Disarm HA first, and arm it again afterwards (crm-command arm-ha). On {subject}: ha-manager crm-command "
-    "disarm-ha freeze",
+    "remaining node would self-fence during the removal",
+    "The remaining nodes are not quorate from the time the node is powered off until it is removed from the nodelist. "
+    "A node with an armed HA watchdog resets itself during that time.",
+    "Disarm HA before the removal, and arm it again afterwards (crm-command arm-ha). Disarm HA on {subject}: "
+    "`ha-manager crm-command disarm-ha freeze`",
 )
 
 CEPH_MAY_NEED_NODE = Kind(
     "REM-W-0015",
-    "Ceph may still count on the node",
-    "The cluster has Ceph, and a dead node does not say what it had of it. Its OSDs and monitor stay in Ceph's own "
-    "maps, and the node itself in the CRUSH map, whatever becomes of it in Proxmox VE.",
-    "Then the commands shown, on a node that stays. Wait for HEALTH_OK before an OSD is purged. On {node}: ceph osd "
-    "tree",
+    "Ceph may still depend on the dead node",
+    "The cluster uses Ceph, and the Ceph services of a dead node cannot be read. Removing the node from Proxmox VE "
+    "leaves its OSDs and monitor in the Ceph maps, and the node in the CRUSH map.",
+    "After the removal, run the commands in the evidence on a remaining node. Wait for HEALTH_OK before you purge an "
+    "OSD. List the OSDs on {node}: `ceph osd tree`",
 )
 
 DEAD_NODE_HAS_LAST_DATA = Kind(
     "REM-W-0016",
-    "a dead node may have the last data of other nodes' guests",
-    "It had copies of them, and nobody who answers was seen to have their disks.",
-    "Keep the disks of {subject}, whatever becomes of the machine, until these guests run again: fab "
-    "replication.status",
+    "dead node may hold the only data of other nodes' guests",
+    "The dead node held replicas of these guests, and their disks were not found on any reachable node.",
+    "Keep the disks of {subject} until these guests are running again. Check their replicas: `pvefleet "
+    "replication.status`",
 )
 """Every kind of finding about a removal."""

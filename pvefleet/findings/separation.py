@@ -4,73 +4,76 @@ from pvefleet.findings.kind import Kind
 
 STILL_A_MEMBER = Kind(
     "SEP-E-0001",
-    "the node is a member",
-    "Separated now it would take its vote away, and the others would go on counting on it.",
-    "Remove it first: fab cluster.remove {subject}",
+    "node to be reset is still a cluster member",
+    "A reset would take the node's vote away while the other nodes still expect it.",
+    "Remove the node from the cluster first: `pvefleet cluster.remove {subject}`",
 )
 
 NODE_UNREAD = Kind(
     "SEP-E-0002",
-    "the node was not read",
-    "What it has of the cluster, and what runs on it, has to be known.",
-    "Boot {subject}, and see that it can be reached: fab -H {subject} cluster.nodes",
+    "node to be reset could not be read",
+    "Before a reset, the node's cluster configuration and running guests must be known.",
+    "Boot {subject} and check that it is reachable: `pvefleet -H {subject} cluster.nodes`",
 )
 
 NOTHING_TO_SEPARATE = Kind(
     "SEP-E-0003",
-    "there is nothing to separate",
-    "The node is in no cluster, and has nothing left of one.",
-    "It can join: fab -H {subject} cluster.join",
+    "node is already standalone",
+    "The node is not in a cluster and has no leftover cluster configuration, so there is nothing to reset.",
+    "The node is ready to join a cluster: `pvefleet -H {subject} cluster.join`",
 )
 
 GUESTS_RUN_HERE = Kind(
     "SEP-E-0004",
-    "guests run on the node",
-    "The cluster may run them, too, or start them at any time: both would write to the same disks.",
-    "Shut them down. Which they are: fab -H {subject} guest.list",
+    "guests are running on the node to be reset",
+    "The cluster may be running the same guests, or may start them at any time. Both instances would write to the "
+    "same disks.",
+    "Shut down the guests on {subject}. List them: `pvefleet -H {subject} guest.list`",
 )
 
 KEEPS_GUESTS = Kind(
     "SEP-W-0005",
-    "the node keeps guests",
-    "Their configurations stay on it, and the cluster may have them as well: a guest that is started on both "
-    "sides destroys its disks where those are shared, and has the same addresses twice where they are not.",
-    "Decide for each guest which side keeps it, and accept it for {subject}. With guests it cannot join a cluster: "
-    "fab -H {subject} guest.list",
+    "node keeps its guest configurations after the reset",
+    "The cluster may have the same guests. Starting a guest on both sides corrupts its disks if they are shared, and "
+    "causes duplicate network addresses if they are not.",
+    "Decide for each guest whether the node or the cluster keeps it, then accept this finding for {subject}. A node "
+    "with guests cannot join a cluster. List the guests: `pvefleet -H {subject} guest.list`",
     acceptable=True,
 )
 
 KEEPS_CLUSTER_CONFIGURATION = Kind(
     "SEP-W-0006",
-    "what the node has of the cluster's configuration",
-    "HA would recover the others' guests on it, and replication would overwrite their copies: that goes. Storages "
-    "that the cluster uses as well are disabled, so that neither side writes over the other's volumes.",
-    "This run's backup on {subject} has the files. A copy of them here: fab -H {subject} cluster.backup --to "
-    "~/pve-backups",
+    "reset removes or disables part of the node's configuration",
+    "The HA and replication configuration is deleted from the node. Otherwise, HA would recover other nodes' guests "
+    "on this node, and replication would overwrite their replicas. Shared storages are disabled so that the node and "
+    "the cluster do not overwrite each other's volumes.",
+    "The run backs up these files on {subject}. To keep a backup on your workstation as well: `pvefleet -H {subject} "
+    "cluster.backup --to ~/pve-backups`",
 )
 
 ARMED_WITHOUT_QUORUM = Kind(
     "SEP-E-0007",
-    "its watchdog is armed without quorum",
-    "The node resets itself within a minute. Stopping its HA agent now would only bring that about.",
-    "Wait until it has booted again: fab -H {subject} cluster.nodes",
+    "HA watchdog is armed on a node without quorum",
+    "The node will self-fence within a minute. Stopping its LRM now would also trigger the watchdog.",
+    "Wait until {subject} has rebooted, then check it: `pvefleet -H {subject} cluster.nodes`",
 )
 
 STILL_LISTED = Kind(
     "SEP-W-0008",
-    "the cluster still lists the node",
-    "It is taken out of the nodelist as well. To bring it back instead, its corosync has to run.",
-    "To keep it in the cluster: fab cluster.refresh-node {subject}",
+    "node to be reset is still in the corosync nodelist",
+    "The reset also removes the node from the cluster's nodelist. To keep the node in the cluster, repair its "
+    "corosync instead.",
+    "To keep {subject} in the cluster, bring it back into the membership: `pvefleet cluster.refresh-node {subject}`",
 )
 
 LAST_CONFIGURATIONS_WOULD_GO = Kind(
     "SEP-E-0009",
-    "the last configurations of guests would go",
-    "The directories of all other nodes go, and nobody else was seen to have these guests: their nodes are gone or "
-    "do not answer, or have other guests of that number. Their disks may still be there: on shared storage, as "
-    "replicated copies, or in machines that are off.",
-    "Accept the loss of those whose disks {subject} cannot use: this run's backup there has the files. Keep each of "
-    "the others, on {subject}: mv -n {file} {folder}",
+    "reset would delete the only copy of guest configurations",
+    "The reset deletes the directories of all other nodes from /etc/pve/nodes, and these guests were not found on any "
+    "other node. Their nodes were removed, are unreachable, or have a different guest with the same VMID. The disks "
+    "may still exist on shared storage, as replicas, or on powered-off nodes.",
+    "For guests whose disks {subject} cannot use, accept this finding: the run backs up the files on that node. To "
+    "keep any of the other guests, move its configuration on {subject}: `mv -n {file} {folder}`",
     acceptable=True,
 )
 """Every kind of finding about a separation."""

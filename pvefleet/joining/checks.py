@@ -38,7 +38,8 @@ def findings(
     coming = outside(facts, joiners)
     if coming and not login:
         names = ", ".join(one.name for one in coming)
-        yield OWN_KEY_UNKNOWN.finding(coming[0].name, f"it is not known by which key we log in on {names}")
+        message = f"could not determine the public SSH key that is used to log in to {names}"
+        yield OWN_KEY_UNKNOWN.finding(coming[0].name, message)
     if coming:
         yield from only_member_armed(members(facts))
     broken = [one for one in joiners if standing(facts, one.name) in _BROKEN]
@@ -46,8 +47,10 @@ def findings(
         yield from preflight.findings(facts, joiners=joiners, pairs=pairs)
         return
     for one in broken:
-        how = "the cluster lists it" if standing(facts, one.name) is Standing.HALF_JOINED else "it is away"
-        yield JOIN_TAKEN_UP.finding(one.name, f"{one.name} is no member yet: {how}")
+        half_joined = standing(facts, one.name) is Standing.HALF_JOINED
+        state = "does not have the cluster configuration" if half_joined else "is offline in corosync"
+        message = f"the join of {one.name} is incomplete: the node is in the nodelist, but {state}"
+        yield JOIN_TAKEN_UP.finding(one.name, message)
     # Who has the cluster's files is finished first, and who has not leaves the nodelist. Each join is judged by that.
     back = [one for one in joiners if standing(facts, one.name) is Standing.AWAY]
     then = preflight.unlisted(facts, [one.name for one in broken])
@@ -68,7 +71,7 @@ def only_member_armed(inside: ClusterFacts) -> Iterator[Finding]:
     if len(inside.nodes) == 1 and cluster_health.armed_nodes(inside):
         name = inside.nodes[0].name
         yield ONLY_MEMBER_MAY_RESET.finding(
-            name, f"the watchdog of {name} is armed, and quorum will be gone for a while"
+            name, f"the HA watchdog of {name} is armed, and the cluster temporarily loses quorum during the join"
         )
 
 
@@ -101,7 +104,7 @@ def may_join(facts: ClusterFacts, *, joiner: Candidate, accepted: Collection[str
 def not_half_listed(facts: ClusterFacts, *, node: str) -> Verdict:
     """Is it not so that the nodelist has the node, which is in no cluster, nor on its way into one?"""
     if standing(facts, node) is Standing.HALF_JOINED and at_rest(facts, node=node).met:
-        return unmet(f"the nodelist has {node}, which is in no cluster")
+        return unmet(f"{node} is in the corosync nodelist, but has no cluster configuration")
     return MET
 
 
@@ -112,20 +115,22 @@ def frees_device(facts: ClusterFacts, *, node: str, members: Collection[str]) ->
 
 def half_listed(facts: ClusterFacts, *, node: str) -> Verdict:
     """Does the nodelist have a node that says itself that it is in no cluster? Then it has quorum with nobody."""
-    return unmet(f"{node} is not known to be in no cluster") if not_half_listed(facts, node=node).met else MET
+    if not_half_listed(facts, node=node).met:
+        return unmet(f"could not confirm that {node} is a standalone node with a stale nodelist entry")
+    return MET
 
 
 def taken_in(facts: ClusterFacts, *, node: str, task: str = TASK) -> Verdict:
     """Does the nodelist have the node, and the node the cluster's files? It never will where its task has failed."""
     seen = _node(facts, node)
     if not seen.read:
-        return unmet(f"{node} was not read: {seen.error.message if seen.error else 'no answer'}")
+        return unmet(f"{node} could not be read: {seen.error.message if seen.error else 'no response'}")
     if standing(facts, node) in (Standing.MEMBER, Standing.AWAY):
         return MET
     found = task_on(facts, node=node, task=task)
     if found is not None and found.failure:
         return lost(f"{node}: {found.failure}")
-    return unmet(f"{node}: {found.said}" if found and found.said else f"{node} is in no cluster yet")
+    return unmet(f"{node}: {found.said}" if found and found.said else f"{node} is not in a cluster yet")
 
 
 def come_up(facts: ClusterFacts, *, node: str) -> Verdict:
@@ -157,7 +162,7 @@ def inside(facts: ClusterFacts, *, node: str) -> Verdict:
     """
     cluster = members(facts)
     if node not in {one.name for one in cluster.nodes}:
-        return unmet(f"{node} is in no cluster yet")
+        return unmet(f"{node} is not in the cluster yet")
     mine = (partial(cluster_health.links_whole, node=node), partial(cluster_health.pmxcfs_writable, node=node))
     return first_unmet((cluster_health.members_whole, cluster_health.one_config, *mine), cluster)
 
@@ -165,15 +170,15 @@ def inside(facts: ClusterFacts, *, node: str) -> Verdict:
 def certified(facts: ClusterFacts, *, node: str) -> Verdict:
     """Has the node a certificate? What it had before the join is gone with its own /etc/pve."""
     seen = _node(facts, node).preflight
-    return MET if seen and seen.fingerprint.value else unmet(f"{node} has no certificate yet")
+    return MET if seen and seen.fingerprint.value else unmet(f"{node} has no node certificate yet")
 
 
 def login_works(facts: ClusterFacts, *, node: str) -> Verdict:
     """Can we still log in there anew?"""
     failures = dict(facts.logins)
     if node not in failures:
-        return unmet(f"no new login was tried on {node}")
-    return unmet(f"a new login fails: {failures[node]}") if failures[node] else MET
+        return unmet(f"a new SSH login to {node} has not been tested")
+    return unmet(f"a new SSH login to {node} failed: {failures[node]}") if failures[node] else MET
 
 
 def let_in(facts: ClusterFacts, *, node: str, through: str, keys: Collection[str]) -> Verdict:
@@ -182,8 +187,8 @@ def let_in(facts: ClusterFacts, *, node: str, through: str, keys: Collection[str
         return MET
     accepted = _accepted(facts, through)
     if accepted is None:
-        return unmet(f"the keys that {through} accepts were not read")
-    return MET if set(keys) <= accepted else unmet(f"{through} does not accept the keys of {node} yet")
+        return unmet(f"the authorized SSH keys of {through} could not be read")
+    return MET if set(keys) <= accepted else unmet(f"the SSH keys for {node} are not authorized on {through} yet")
 
 
 def kept_out(facts: ClusterFacts, *, node: str, through: str, key: str) -> Verdict:
@@ -192,8 +197,8 @@ def kept_out(facts: ClusterFacts, *, node: str, through: str, key: str) -> Verdi
         return MET
     accepted = _accepted(facts, through)
     if accepted is None:
-        return unmet(f"the keys that {through} accepts were not read")
-    return unmet(f"{through} still accepts the key of {node}") if key in accepted else MET
+        return unmet(f"the authorized SSH keys of {through} could not be read")
+    return unmet(f"the SSH key of {node} is still authorized on {through}") if key in accepted else MET
 
 
 def works(facts: ClusterFacts, *, node: str) -> Verdict:
@@ -203,13 +208,15 @@ def works(facts: ClusterFacts, *, node: str) -> Verdict:
     """
     seen, peer = _node(facts, node), membership(facts).by_name(node)
     if peer is None or seen.quorum.value is None or not seen.quorum.value.quorate:
-        return unmet(f"{node} is no member with quorum")
+        return unmet(f"{node} is not a quorate cluster member")
     blind = [
         one.name
         for one in members(facts).seen
         if (view := one.quorum.value) and view.quorate and peer.nodeid not in {member.nodeid for member in view.members}
     ]
-    return unmet(f"{blind[0]} does not see {node}") if blind else cluster_health.pmxcfs_writable(facts, node=node)
+    if blind:
+        return unmet(f"{node} is not in the corosync membership of {blind[0]}")
+    return cluster_health.pmxcfs_writable(facts, node=node)
 
 
 def not_half_way(facts: ClusterFacts, *, node: str) -> Verdict:
@@ -221,7 +228,7 @@ def not_half_way(facts: ClusterFacts, *, node: str) -> Verdict:
 def at_rest(facts: ClusterFacts, *, node: str) -> Verdict:
     """Is no join seen to run on the node? One that has died runs none."""
     task = task_on(facts, node=node, task=TASK)
-    return unmet(f"the join of {node} still runs: {task.said}") if task and task.runs else MET
+    return unmet(f"the join of {node} is still running: {task.said}") if task and task.runs else MET
 
 
 def others_together(facts: ClusterFacts, *, others: Collection[str]) -> Verdict:
@@ -230,10 +237,10 @@ def others_together(facts: ClusterFacts, *, others: Collection[str]) -> Verdict:
     for name in others:
         view = _node(facts, name).quorum.value
         if view is None:
-            return unmet(f"corosync on {name} does not answer")
+            return unmet(f"corosync on {name} is not responding")
         away = [one for one in others if ids.get(one) not in {member.nodeid for member in view.members}]
         if away:
-            return unmet(f"{name} does not see {', '.join(away)}")
+            return unmet(f"the corosync membership of {name} does not include {', '.join(away)}")
     return MET
 
 

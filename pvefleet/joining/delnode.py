@@ -97,10 +97,11 @@ def delnode_step(
     name, votes = leaving.pve_name, leaving.votes
     native = f"pvecm delnode {name}"
     expect = f"corosync-quorumtool -e {votes}"
-    counted = f": then {count(leaving.after, 'vote')} instead of {leaving.before}, {leaving.after // 2 + 1} needed"
+    quorum = leaving.after // 2 + 1
+    counted = f" (new total: {count(leaving.after, 'vote')} instead of {leaving.before}, quorum: {quorum})"
     return Step(
         id=f"delnode/{leaving.node}",
-        title=f"take {leaving.node} out of the nodelist{counted if leaving.before else ''}",
+        title=f"remove {leaving.node} from the corosync nodelist{counted if leaving.before else ''}",
         reads=reads,
         gate=gate,
         act=(
@@ -134,7 +135,7 @@ def clear_step(leaving: Leaving, *, within: float) -> Step:
         ),
         within=within,
     )
-    title = f"take {node} out of the nodelist, where a broken-off join has left it"
+    title = f"remove the stale nodelist entry that an incomplete join of {node} left behind"
     done = (partial(joining.not_half_listed, node=node),)
     return replace(step, id=f"clear/{node}", title=title, done=done, mends=True, recent=True)
 

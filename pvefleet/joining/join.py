@@ -23,6 +23,7 @@ from pvefleet.cluster.timers import cluster_timers, configured, outlasting, time
 from pvefleet.cluster.totem import Timers
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import count, listed
 from pvefleet.engine.detached import ended
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
@@ -119,17 +120,17 @@ class Join(Procedure[Premise]):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"let {', '.join(one.name for one in self.joiners)} join the cluster"
+        return f"join {', '.join(one.name for one in self.joiners)} to the cluster"
 
     @property
     def idle(self) -> str:
         """Why nothing has to be done, where there is no step."""
-        return f"{', '.join(one.name for one in self.joiners)}: in the cluster already"
+        return f"the cluster already includes {', '.join(one.name for one in self.joiners)}"
 
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab cluster.status"
+        return f"{PROGRAM} cluster.status"
 
     @property
     def dispensable(self) -> tuple[str, ...]:
@@ -140,14 +141,16 @@ class Join(Procedure[Premise]):
     def after_undo(self) -> tuple[str, ...]:
         """How a node gets rid of files that the join has left."""
         names = ",".join(one.name for one in self.joiners)
-        return (f"if a node has got files of the cluster and is not in it: fab -H {names} cluster.reset",)
+        reset = f"{PROGRAM} -H {names} cluster.reset"
+        return (f"If a node received cluster configuration but is not a member, reset that node: {reset}",)
 
     def instead(self, step: str) -> tuple[str, ...]:
         """Return how a node begins anew whose join does not come to its end."""
         kind, _, node = step.partition("/")
         if kind not in ("join", "finish"):
             return ()
-        return (f"begin anew, if {node} has got files of the cluster: fab run.clean; fab -H {node} cluster.reset",)
+        restart = f"{PROGRAM} run.clean; {PROGRAM} -H {node} cluster.reset"
+        return (f"If {node} has already received cluster configuration, reset the node and start over: {restart}",)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what speaks against it: the whole preflight."""
@@ -162,17 +165,20 @@ class Join(Procedure[Premise]):
         names = {one.name for one in coming}
         there = tuple(node for node in members(facts).nodes if node.name not in names)
         if record is None or now is None or not there:
-            raise Refused(f"no member of {facts.cluster} was read")
+            raise Refused(f"no member of cluster {facts.cluster} could be read")
         unreached = joining.unreached(facts, self.joiners, self.pairs) if self.transport is Transport.API else {}
         seed = self._seed(there, unreached)
         if seed.name in unreached:
             who = ", ".join(unreached[seed.name])
-            raise Refused(f"{who} cannot reach the API of {seed.name}, TCP port 8006: --transport ssh needs none")
+            raise Refused(
+                f"{who} cannot reach the API of {seed.name} on TCP port 8006",
+                hint="join over SSH instead: --transport ssh",
+            )
         known = seed.preflight
         if known is None or known.keys.value is None or known.fingerprint.value is None:
-            raise Refused(f"{seed.name} does not say by which keys it is known")
+            raise Refused(f"the SSH keys or the certificate fingerprint of {seed.name} could not be read")
         if self.fingerprint and self.fingerprint.upper() != known.fingerprint.value:
-            raise Refused(f"the certificate of {seed.name} has another fingerprint: {known.fingerprint.value}")
+            raise Refused(f"--fingerprint does not match the certificate of {seed.name}: {known.fingerprint.value}")
         by_name = {node.name: node for node in facts.nodes}
         mine = {node.pve_name for node in there}
         found = (_newcomer(one, by_name[one.name], standing(facts, one.name)) for one in coming)
@@ -205,8 +211,8 @@ class Join(Procedure[Premise]):
         alive.sort(key=lambda node: (not (node.quorum.value and node.quorum.value.quorate), node.name in unreached))
         if not alive:
             if self.through and all(node.name != self.through for node in there):
-                raise Refused(f"{self.through} is no member of the cluster")
-            raise Refused(f"{self.through} was not read" if self.through else "no member was read")
+                raise Refused(f"cannot join through {self.through}: that node is not a cluster member")
+            raise Refused(f"{self.through} could not be read" if self.through else "no cluster member could be read")
         return alive[0]
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
@@ -235,7 +241,7 @@ class Join(Procedure[Premise]):
         known = {bare(self.login)} if self.login else set()
         return Step(
             id="keys",
-            title=f"let {listed(names)} log in to the cluster{', and us as well' if self.login else ''}",
+            title=f"authorize the SSH keys of {listed(names)}{' and your own key' if self.login else ''} cluster-wide",
             reads=_READS,
             gate=(partial(cluster_health.pmxcfs_writable, node=through),),
             recent=True,
@@ -247,7 +253,7 @@ class Join(Procedure[Premise]):
             within=_LOOK,
             undo=Step(
                 id="forget",
-                title=f"let {listed(names)} log in no more, unless it is a member",
+                title=f"revoke the SSH keys of {listed(names)}, except for nodes that are cluster members",
                 reads=_READS,
                 gate=(partial(cluster_health.pmxcfs_writable, node=through),),
                 act=tuple(commands.forget_key(through, one.key, one.pve_name) for one in premise.newcomers),
@@ -274,20 +280,21 @@ class Join(Procedure[Premise]):
             for one in premise.newcomers
             if one.listed and not one.inside
         )
-        title = f"remove the QDevice on {premise.device}: then {count(now, 'vote')}"
+        title = f"remove the QDevice on {premise.device} (new total: {count(now, 'vote')})"
         drop = drop_qdevice_step(through, there, within=within, title=title)
         everybody = (*premise.members, *(one.name for one in joiners))
         drop = replace(drop, act=(*able(through, everybody, premise.device), *drop.act))
         again = restore_qdevice_step(through, premise.device, within=within)
         if len(everybody) % 2:
             return (*cleared, replace(drop, undo=again)), ()
-        renewed = replace(again, title=f"{again.title}: then {then + 1} votes")
+        renewed = replace(again, title=f"{again.title} (new total: {then + 1} votes)")
         return (*cleared, replace(drop, until=again.id)), (renewed,)
 
     def _join(self, premise: Premise, newcomer: Newcomer, leaving: Leaving) -> Step:
         """Return the step that lets a node join; its undo takes the node out again, as *leaving* says."""
         node = leaving.node
         votes = leaving.votes + newcomer.candidate.votes
+        quorum = votes // 2 + 1
         unjoin = delnode_step(
             leaving,
             reads=_READS,
@@ -297,7 +304,7 @@ class Join(Procedure[Premise]):
         )
         return Step(
             id=f"join/{node}",
-            title=f"join {node} to the cluster through {premise.through}: then {votes} votes, {votes // 2 + 1} needed",
+            title=f"join {node} to the cluster via {premise.through} (new total: {votes} votes, quorum: {quorum})",
             reads=_READS,
             gate=(
                 partial(detached.idle, node=node, task=TASK),
@@ -311,7 +318,7 @@ class Join(Procedure[Premise]):
             within=commands.JOIN_SECONDS + _LOOK,
             undo=replace(
                 unjoin,
-                title=f"take {node} out of the nodelist, unless it works as a member",
+                title=f"remove {node} from the corosync nodelist, unless it is a working member",
                 patience=commands.JOIN_SECONDS,
                 done=(partial(joining.not_half_way, node=node),),
             ),
@@ -331,7 +338,7 @@ class Join(Procedure[Premise]):
         more = (commands.accept_keys(premise.through, (self.login,)),) if self.login else ()
         return Step(
             id=f"finish/{node}",
-            title=f"finish {node}: its corosync.conf, certificates and logins",
+            title=f"complete the join of {node}: update corosync.conf, certificates and SSH keys",
             # Its authorized_keys are the cluster's now.
             reads=_READS | {Login(node)},
             gate=(partial(joining.taken_in, node=node),),
@@ -346,7 +353,8 @@ def _newcomer(candidate: Candidate, node: NodeFacts, place: Standing) -> Newcome
     keys = node.preflight.keys.value if node.preflight else None
     if keys is None or not keys.user:
         raise Refused(
-            f"root of {node.name} has no key of its own", hint=f"fab -H {node.name} cluster.exec -- pvecm updatecerts"
+            f"root on {node.name} has no SSH key",
+            hint=f"generate the key: {PROGRAM} -H {node.name} cluster.exec -- pvecm updatecerts",
         )
     inside = place in (Standing.MEMBER, Standing.AWAY)
     return Newcomer(candidate, node.pve_name, keys.user, inside or place is Standing.HALF_JOINED, inside)
@@ -359,5 +367,5 @@ def _address(node: NodeFacts) -> str:
     conf = node.conf_running_file.value
     links = next((one.addresses for one in conf.conf.nodes if one.name == node.pve_name), ()) if conf else ()
     if own is None and not links:
-        raise Refused(f"no address of {node.name} is known")
+        raise Refused(f"could not determine the IP address of {node.name}")
     return own or links[0][1]

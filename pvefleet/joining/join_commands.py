@@ -56,8 +56,8 @@ exit 1
 _LOOK = f"""\
 set -u
 refuse() {{ echo "$1"; exit {REFUSED}; }}
-[ "$(timeout 5 stat -c %A /etc/pve/local 2>/dev/null)" = lrwxr-xr-x ] || refuse "/etc/pve takes no writes"
-! timeout 5 test -d /etc/pve/priv/lock/file-corosync_conf || refuse "somebody else is changing the nodelist"
+[ "$(timeout 5 stat -c %A /etc/pve/local 2>/dev/null)" = lrwxr-xr-x ] || refuse "/etc/pve is not writable"
+! timeout 5 test -d /etc/pve/priv/lock/file-corosync_conf || refuse "corosync.conf is locked by another process"
 """
 
 _PIN = """\
@@ -74,7 +74,7 @@ _KNOW = f"""\
 set -u
 umask 077
 {_PIN}said=$(timeout 15 ssh -o BatchMode=yes -o ConnectTimeout=10 "root@$address" true 2>&1 </dev/null) || {{
-  echo "root of this node cannot log in to $address without being asked: $said"
+  echo "non-interactive SSH login from this node to root@$address failed: $said"
   exit {REFUSED}
 }}
 """
@@ -121,7 +121,7 @@ fi
 tries=60
 until [ "$(timeout 5 stat -c %A /etc/pve/local 2>/dev/null)" = lrwxr-xr-x ]; do
   tries=$((tries - 1))
-  [ "$tries" -gt 0 ] || {{ echo "/etc/pve takes no writes"; exit 1; }}
+  [ "$tries" -gt 0 ] || {{ echo "/etc/pve is not writable"; exit 1; }}
   sleep 1
 done
 # A pvecm that has waited for quorum goes on by itself.
@@ -150,7 +150,7 @@ def accept_keys(through: str, lines: Sequence[str]) -> Command:
 
 def forget_key(through: str, line: str, pve_name: str) -> Command:
     """Return the command that takes a node's key out again, unless the nodelist has the node."""
-    note = f"take out of /etc/pve/priv/authorized_keys: {_label(line)}"
+    note = f"remove from /etc/pve/priv/authorized_keys: {_label(line)}"
     return Command(
         through, ("/bin/sh", "-c", _FORGET, "pvefleet-forget", bare(line), pve_name), _KEYS_SECONDS, note=note
     )
@@ -161,7 +161,7 @@ def look_again(through: str) -> Command:
 
     It comes first, so that a member's journal has the join as well: the newcomer may die with its own.
     """
-    note = "see that /etc/pve takes writes, and that nobody else changes the nodelist"
+    note = "check that /etc/pve is writable and corosync.conf is not locked"
     return Command(through, ("/bin/sh", "-c", _LOOK, "pvefleet-look"), _KEYS_SECONDS, note=note, may_refuse=True)
 
 
@@ -185,7 +185,7 @@ def finish(node: str, address: str, keys: Sequence[str], *, key: str) -> Command
 
     The node gets corosync.conf from the member at *address*, whose host *keys* a join over the API has not needed.
     """
-    note = "write the cluster's corosync.conf if its own is older; pvecm updatecerts; restart pveproxy and pvedaemon"
+    note = "update corosync.conf if it is outdated; pvecm updatecerts; restart pveproxy and pvedaemon"
     argv = ("/bin/sh", "-c", _FINISH, "pvefleet-finish", key, address, *keys)
     return Command(node, argv, _FINISH_SECONDS, note=note)
 

@@ -66,4 +66,5 @@ def _not_back(facts: ClusterFacts, *, checks: tuple[Check, ...], jobs: Sequence[
 def end_maintenance(leaving: Leaving) -> Step:
     """Return the step that has HA forget the node's maintenance: once it has left the nodelist nobody can."""
     step = service_step(leaving.node, leaving.pve_name, leaving.through)
-    return replace(step, title=f"end the maintenance of {leaving.node}, while HA still knows it", patience=_NEW_MANAGER)
+    title = f"disable HA maintenance mode for {leaving.node} before it leaves the nodelist"
+    return replace(step, title=title, patience=_NEW_MANAGER)

@@ -15,6 +15,7 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.node import LOCALLY
 from pvefleet.core.node_name import hint_at
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.joining.candidates import candidates, with_own_address
@@ -30,8 +31,8 @@ def create(fleet: Fleet, name: str, *, addresses: Sequence[str], votes: str) -> 
     (target,) = fleet.targets
     if name != fleet.cluster:
         raise UsageError(
-            f"hosts.toml lists {target.name} under {fleet.cluster}, not under {name}",
-            hint=f"a node is listed where it is to be: move it to [clusters.{name}.nodes]",
+            f"hosts.toml lists {target.name} under cluster {fleet.cluster}, not under {name}",
+            hint=f"list the node under the cluster that you want to create: move it to [clusters.{name}.nodes]",
         )
     chosen = candidates((target,), addresses, votes=_votes(votes, least=1))
     seen = begin(fleet, Create.reads)()
@@ -51,9 +52,9 @@ def join(
 ) -> Informed:
     """Return the procedure that lets the targets join their cluster."""
     if transport not in tuple(Transport):
-        raise UsageError(f"--transport takes {' or '.join(Transport)}, not {transport!r}")
+        raise UsageError(f"invalid --transport {transport!r}: expected {' or '.join(Transport)}")
     if fingerprint and transport != Transport.API:
-        raise UsageError("--fingerprint is about the certificate of the API", hint="--transport api --fingerprint …")
+        raise UsageError("--fingerprint applies only to a join through the API", hint="add --transport api")
     require_cluster(fleet, to)
     seen = begin(fleet, Join.reads)()
     if cluster_conf(seen.facts) is None:
@@ -78,18 +79,18 @@ def _no_cluster(fleet: Fleet, facts: ClusterFacts) -> Refused:
     unread = ", ".join(silent(facts))
     if unread:
         return Refused(
-            f"nothing was changed: no member of {fleet.cluster} was found, and {unread} could not be read",
-            hint="fab cluster.nodes says why",
+            f"no member of cluster {fleet.cluster} was found, and {unread} could not be read; no changes were made",
+            hint=f"check why: {PROGRAM} cluster.nodes",
         )
     return Refused(
-        f"nothing was changed: there is no cluster {fleet.cluster} yet",
-        hint=f"begin it on one node: fab -H {fleet.targets[0].name} cluster.create {fleet.cluster}",
+        f"cluster {fleet.cluster} does not exist yet; no changes were made",
+        hint=f"create the cluster on one node: {PROGRAM} -H {fleet.targets[0].name} cluster.create {fleet.cluster}",
     )
 
 
 def _votes(text: str, *, least: int) -> int:
     if not text.isdecimal() or not least <= int(text) <= 255:
-        raise UsageError(f"--votes takes a number from {least} on, not {text!r}")
+        raise UsageError(f"invalid --votes {text!r}: expected a number from {least} to 255")
     return int(text)
 
 
@@ -134,17 +135,22 @@ def remove(fleet: Fleet, *, dead: bool, off: Sequence[str], drain: bool = False)
     """
     names = tuple(entry.name for entry in fleet.targets)
     if fleet.stands_on in names:
-        hint = f"from another node: fab cluster.remove {fleet.stands_on}"
-        raise UsageError(f"this runs on {fleet.stands_on}, which would be switched off half way", hint=hint)
+        raise UsageError(
+            f"cannot remove {fleet.stands_on} while running on that node: it is powered off during the removal",
+            hint=f"run the removal from another node: {PROGRAM} cluster.remove {fleet.stands_on}",
+        )
     if off and not dead:
-        raise UsageError("--off is about nodes that are down", hint="add --dead")
+        raise UsageError("--off applies only to nodes that are down", hint="add --dead")
     if len(names) > 1 and not dead:
         raise UsageError(
-            f"cluster.remove takes one node that lives at a time, not {len(names)}",
-            hint="nodes that are down go together: --dead",
+            f"cluster.remove can remove only one running node at a time, but {len(names)} were given",
+            hint="to remove several nodes that are down, add --dead",
         )
     if drain and dead:
-        raise UsageError("nothing can be moved off a node that is down", hint=f"fab guest.failover {names[0]}")
+        hint = f"fail over its guests instead: {PROGRAM} guest.failover {names[0]}"
+        raise UsageError(
+            "cannot use --drain with --dead: guests cannot be migrated from a node that is down", hint=hint
+        )
     _refuse_unknown(fleet)
     provable = all(entry.bmc is not None for entry in fleet.targets)
     return RemoveNode(names, dead, provable, stated_off(fleet, off), drain=drain)
@@ -161,8 +167,8 @@ def _refuse_unknown(fleet: Fleet) -> None:
     folders = {name for copy in copies for name in copy}
     for name in unlisted:
         if name in members:
-            raise UsageError(f"{name} is in the cluster, and not in hosts.toml", hint="add it there first")
+            raise UsageError(f"{name} is in the cluster, but not in hosts.toml", hint=f"add {name} to hosts.toml first")
         if name not in folders:
             hint = hint_at(name, (entry.name for entry in fleet.entries if entry.endpoint.host))
-            more = "nothing is left of one in the cluster" if copies else "nobody says whether the cluster has one"
-            raise UsageError(f"there is no node {name!r} in hosts.toml, and {more}", hint=hint)
+            more = "has no directory in /etc/pve/nodes" if copies else "/etc/pve/nodes could not be read"
+            raise UsageError(f"node {name!r} is not in hosts.toml, and {more}", hint=hint)

@@ -11,6 +11,7 @@ from pvefleet.cluster.preflight import Candidate, Standing
 from pvefleet.cluster.standing_checks import standing
 from pvefleet.core.finding import Finding
 from pvefleet.core.versions import oldest
+from pvefleet.core.words import count
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.implied_storage import IMPLIED
 from pvefleet.facts.observation import ProblemKind, Seen
@@ -33,7 +34,6 @@ from pvefleet.findings.preflight import (
     STORAGE_MISSING,
     TASKS_RUNNING,
 )
-from pvefleet.views.words import count
 
 Links = Mapping[int, Mapping[str, str]]
 """Link number to node to address."""

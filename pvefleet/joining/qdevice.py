@@ -17,6 +17,7 @@ from pvefleet.cluster.timers import cluster_timers
 from pvefleet.cluster.verdict import Check
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -72,14 +73,14 @@ class _QdeviceChange(Procedure[Premise]):
     reads: ClassVar[frozenset[Section]] = _READS
     keeps_backup: ClassVar[bool] = True
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = "fab cluster.qdevice-status"
+    status_command: ClassVar[str] = f"{PROGRAM} cluster.qdevice-status"
 
     qnetd: str
 
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab cluster.qdevice-status"
+        return f"{PROGRAM} cluster.qdevice-status"
 
     @property
     def server(self) -> str:
@@ -90,7 +91,10 @@ class _QdeviceChange(Procedure[Premise]):
         """Return the cluster's nodes, who can log in to the server, and what they and the server lack."""
         nodes, timers = qnetd.names(facts), cluster_timers(facts)
         if not nodes or timers is None:
-            raise Refused(f"no node of {facts.cluster} is in the cluster: begin it with cluster.create")
+            raise Refused(
+                f"no node of {facts.cluster} is a cluster member",
+                hint=f"create the cluster first: {PROGRAM} -H NODE cluster.create {facts.cluster}",
+            )
         return Premise(
             nodes=nodes,
             through=qnetd.login(facts),
@@ -119,14 +123,14 @@ class SetUpQdevice(_QdeviceChange):
     @property
     def idle(self) -> str:
         """Why nothing has to be done, where there is no step."""
-        return f"the QDevice on {self.qnetd} votes on every node"
+        return f"the QDevice on {self.qnetd} already provides its vote to every node"
 
     @property
     def afterwards(self) -> tuple[str, ...]:
         """What the operator has to know from now on."""
         return (
-            "its votes are for this number of nodes: let another one join by fab -H NODE cluster.join --redo-qdevice; "
-            "cluster.remove sees to it by itself",
+            "The QDevice must be set up again whenever the number of nodes changes. cluster.remove handles this "
+            f"automatically. To add a node: {PROGRAM} -H NODE cluster.join --redo-qdevice",
         )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
@@ -157,7 +161,7 @@ class SetUpQdevice(_QdeviceChange):
         step = restore_qdevice_step(through, self.qnetd, within=within)
         return replace(
             step,
-            title=f"set up the QDevice on {self.qnetd}: then {len(nodes) + 1} votes",
+            title=f"set up the QDevice on {self.qnetd} (new total: {len(nodes) + 1} votes)",
             act=(*able(through, nodes, self.qnetd), *step.act),
             settled=(*step.settled, partial(qnetd.under_way, through=through, task=TASK)),
             undo=drop_qdevice_step(through, nodes, within=within, title="remove the QDevice"),
@@ -185,7 +189,7 @@ class RemoveQdevice(_QdeviceChange):
     @property
     def idle(self) -> str:
         """Why nothing has to be done, where there is no step."""
-        return "there is no QDevice, and nothing is left of one"
+        return "the cluster has no QDevice and no leftover QDevice configuration"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what speaks against it."""
@@ -198,7 +202,7 @@ class RemoveQdevice(_QdeviceChange):
         """Yield one lane: the QDevice, what is left of it, the server's service."""
         steps = []
         if premise.configured:
-            title = f"remove the QDevice on {self.qnetd}: then {len(premise.nodes)} votes"
+            title = f"remove the QDevice on {self.qnetd} (new total: {len(premise.nodes)} votes)"
             drop = drop_qdevice_step(premise.through, premise.nodes, within=premise.within, title=title)
             again = restore_qdevice_step(premise.through, self.qnetd, within=premise.within)
             steps.append(replace(drop, undo=again))
@@ -209,10 +213,10 @@ class RemoveQdevice(_QdeviceChange):
 
     def _purge(self, through: str) -> Step:
         purge = _on_server(through, self.qnetd, _PURGE, note=f"apt-get purge {_ON_SERVER}")
-        title = f"remove {_ON_SERVER} from {self.qnetd}: nobody else uses it"
+        title = f"uninstall {_ON_SERVER} from {self.qnetd}, which no other cluster uses"
         step = _package_step("qdevice/purge", title, {(through, _ON_SERVER): purge}, qnetd.gone)
         install = _install_on_server(through, self.qnetd)
-        title = f"install {_ON_SERVER} on {self.qnetd} again"
+        title = f"reinstall {_ON_SERVER} on {self.qnetd}"
         undo = _package_step("qdevice/install", title, {(through, _ON_SERVER): install}, qnetd.serves)
         return replace(step, gate=(qnetd.unused, *step.gate), patience=_LOOK, undo=undo)
 
@@ -238,7 +242,7 @@ def _clean_step(premise: Premise) -> Step:
     clean = tuple(Command(node, ("/bin/sh", "-c", _CLEAN), 30.0, note=_CLEAN) for node in nodes)
     return Step(
         id="qdevice/clean",
-        title="remove what is left of an earlier QDevice",
+        title="remove the leftover configuration of a previous QDevice",
         reads=_READS,
         gate=(partial(removal.whole_cluster, names=nodes), partial(idle, node=through, task=TASK)),
         act=(remove, *clean, Command(through, ("corosync-cfgtool", "-R"), 20.0)),

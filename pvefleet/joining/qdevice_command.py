@@ -22,8 +22,8 @@ def remove(fleet: Fleet, *, purge_host: bool) -> RemoveQdevice:
     host = configured_host(fleet.facts())
     if purge_host and not host:
         raise UsageError(
-            f"{fleet.cluster} has no QDevice: nothing says whose service is to be removed",
-            hint="on that machine: corosync-qnetd-tool -l tells whom it serves; apt purge corosync-qnetd",
+            f"cannot use --purge-host: cluster {fleet.cluster} has no QDevice, so its QNetd server is unknown",
+            hint="on the QNetd server, check for clients (corosync-qnetd-tool -l), then run: apt purge corosync-qnetd",
         )
     return RemoveQdevice(host, purge_host=purge_host)
 

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.text import Text
 
+from pvefleet.core.program import PROGRAM
 from pvefleet.joining.qdevice_checks import QdeviceNodeRow, QdeviceReport
 from pvefleet.views.heading import print_heading, print_wrong, qdevice_text
 from pvefleet.views.rows import Cell, Column, print_rows
@@ -16,14 +17,15 @@ _UNSEEN: Cell = ("?", "unseen")
 
 def print_qdevice(report: QdeviceReport, console: Console) -> None:
     """Print the device, its server, a line per node, and the findings."""
-    device = qdevice_text(report.qdevice) if report.qdevice else Text("none: fab cluster.qdevice-setup IP", "unseen")
+    absent = Text(f"none; to add one: {PROGRAM} cluster.qdevice-setup IP", "unseen")
+    device = qdevice_text(report.qdevice) if report.qdevice else absent
     lines = [("QDevice", device)]
     if report.server:
-        served = ", ".join(report.server.clusters) or "nobody"
-        state = f"serves {served}" if report.server.runs else "corosync-qnetd does not run"
+        served = ", ".join(report.server.clusters) or "no cluster"
+        state = f"serves {served}" if report.server.runs else "corosync-qnetd is not running"
         lines.append(("Server", Text(f"{report.server.hostname}: {state}")))
     elif report.qdevice:
-        lines.append(("Server", Text("not seen", "unseen")))
+        lines.append(("Server", Text("could not be read", "unseen")))
     print_heading(report, lines, console)
     if report.nodes:
         connected = report.qdevice.connected if report.qdevice else ()

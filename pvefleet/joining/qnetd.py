@@ -41,8 +41,8 @@ def ip_address(text: str) -> str:
     try:
         return str(ipaddress.ip_address(text))
     except ValueError as error:
-        hint = "Proxmox VE takes no name here: getent hosts NAME"
-        raise UsageError(f"{text!r} is no IP address", hint=hint) from error
+        hint = "Proxmox VE requires the IP address of the QNetd server. Look it up: getent hosts NAME"
+        raise UsageError(f"{text!r} is not a valid IP address", hint=hint) from error
 
 
 def configured_host(facts: ClusterFacts) -> str:
@@ -73,9 +73,10 @@ def setup_findings(facts: ClusterFacts, *, install: bool) -> Iterator[Finding]:
     inside, here = names(facts), configured_host(facts)
     sides = _sides(seen, inside)
     if here not in ("", seen.address):
-        yield OTHER_QDEVICE.finding(facts.cluster, f"{facts.cluster} has a QDevice at {here}")
+        yield OTHER_QDEVICE.finding(facts.cluster, f"cluster {facts.cluster} already has a QDevice on {here}")
     if len(inside) % 2:
-        yield ODD_NUMBER_OF_NODES.finding(facts.cluster, f"{facts.cluster} has {len(inside)} nodes: an odd number")
+        message = f"cluster {facts.cluster} has an odd number of nodes ({len(inside)}), so a QDevice is not recommended"
+        yield ODD_NUMBER_OF_NODES.finding(facts.cluster, message)
     yield from away(facts)
     yield from _without_link_0(facts)
     yield from _part_of_the_cluster(seen)
@@ -88,7 +89,7 @@ def setup_findings(facts: ClusterFacts, *, install: bool) -> Iterator[Finding]:
     # Nodes that have keys still, or are connected by that name, say whose it is: both are findings of their own.
     told = any(_left(side) for side in sides) or _strangers(facts)
     if signed and not here and not told:
-        message = f"{seen.address} has made a certificate for a cluster called {facts.cluster} before"
+        message = f"QNetd server {seen.address} has already issued a certificate for a cluster named {facts.cluster}"
         yield QNETD_CERTIFICATE_THERE.finding(seen.address, message)
 
 
@@ -105,14 +106,17 @@ def away(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the nodes of the nodelist that are no members now."""
     for name in names(facts):
         if standing(facts, name) is not Standing.MEMBER:
-            yield NODE_AWAY_FROM_QDEVICE_SETUP.finding(name, f"{name} is away")
+            yield NODE_AWAY_FROM_QDEVICE_SETUP.finding(name, f"{name} is offline, but QDevice changes need all nodes")
 
 
 def strangers(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield those who are connected to the server by our cluster's name, and are none of its nodes."""
     found = _strangers(facts)
     if facts.qnetd and found:
-        message = f"{facts.qnetd.address} serves a node as one of {facts.cluster} that is none"
+        message = (
+            f"QNetd server {facts.qnetd.address} has a client that uses the cluster name {facts.cluster}, "
+            "but is not a node of this cluster"
+        )
         yield QNETD_KNOWS_NAMESAKE.finding(facts.qnetd.address, message, found)
 
 
@@ -122,7 +126,7 @@ def leftovers(facts: ClusterFacts) -> Iterator[Finding]:
         return
     for side in _sides(facts.qnetd or _NOBODY, names(facts)):
         if _left(side):
-            yield QDEVICE_LEFTOVERS.finding(side.node, f"{side.node} has {_left(side)} of a QDevice that is no more")
+            yield QDEVICE_LEFTOVERS.finding(side.node, f"{side.node} still has {_left(side)} from a previous QDevice")
 
 
 def purge_findings(facts: ClusterFacts) -> Iterator[Finding]:
@@ -133,7 +137,8 @@ def purge_findings(facts: ClusterFacts) -> Iterator[Finding]:
         return
     others = (*_others(seen.server, facts.cluster), *_strangers(facts))
     if others:
-        yield QNETD_USED_BY_OTHERS.finding(seen.address, f"{seen.address} also serves {', '.join(others)}")
+        message = f"QNetd server {seen.address} is also used by {', '.join(others)}"
+        yield QNETD_USED_BY_OTHERS.finding(seen.address, message)
 
 
 def login(facts: ClusterFacts) -> str:
@@ -151,7 +156,7 @@ def lacking(facts: ClusterFacts) -> tuple[str, ...]:
 def serves(facts: ClusterFacts) -> Verdict:
     """Does the server's service run?"""
     seen = facts.qnetd or _NOBODY
-    return MET if seen.server and seen.server.runs else unmet(f"{_SERVICE} does not run on {seen.address}")
+    return MET if seen.server and seen.server.runs else unmet(f"{_SERVICE} is not running on {seen.address}")
 
 
 def equipped(facts: ClusterFacts, *, nodes: Sequence[str]) -> Verdict:
@@ -160,11 +165,11 @@ def equipped(facts: ClusterFacts, *, nodes: Sequence[str]) -> Verdict:
     for node in nodes:
         side = seen.side(node)
         if side is None:
-            return unmet(f"it was not seen whether corosync-qdevice is installed on {node}")
+            return unmet(f"could not determine whether corosync-qdevice is installed on {node}")
         if not side.installed:
             return unmet(f"corosync-qdevice is not installed on {node}")
         if not side.reaches:
-            return unmet(f"{node} does not reach TCP port 5403 of {seen.address}")
+            return unmet(f"{node} cannot reach QNetd server {seen.address} on TCP port 5403")
     return serves(facts)
 
 
@@ -176,9 +181,9 @@ def nothing_left(facts: ClusterFacts, *, nodes: Sequence[str], through: str, tas
     for node in nodes:
         side = (facts.qnetd or _NOBODY).side(node)
         if side is None:
-            return unmet(f"{node} does not say what it has of a QDevice")
+            return unmet(f"the QDevice state of {node} could not be read")
         if _left(side):
-            return unmet(f"{node} has {_left(side)} of an earlier QDevice")
+            return unmet(f"{node} still has {_left(side)} from a previous QDevice")
     return no_device(facts, staying=nodes)
 
 
@@ -186,25 +191,26 @@ def under_way(facts: ClusterFacts, *, through: str, task: str) -> Verdict:
     """May it still come to something? Where no command runs and nothing is configured, waiting is no use."""
     record = cluster_conf(facts)
     nothing = record is not None and record.conf.qdevice is None
-    return lost("no QDevice was configured") if nothing and idle(facts, node=through, task=task).met else MET
+    ended = nothing and idle(facts, node=through, task=task).met
+    return lost("pvecm qdevice setup ended without configuring a QDevice") if ended else MET
 
 
 def unused(facts: ClusterFacts) -> Verdict:
     """Does the server serve nobody any more, by its connections and by the certificates it has made?"""
     seen = facts.qnetd or _NOBODY
     if seen.server is None:
-        return unmet(f"{seen.address} does not say whom it serves")
+        return unmet(f"the client list of QNetd server {seen.address} could not be read")
     others = _others(seen.server, facts.cluster) or tuple(one.name for one in seen.server.clusters)
-    return unmet(f"{seen.address} still serves {', '.join(others)}") if others else MET
+    return unmet(f"QNetd server {seen.address} is still used by {', '.join(others)}") if others else MET
 
 
 def gone(facts: ClusterFacts) -> Verdict:
     """Has the server corosync-qnetd no more?"""
     seen = facts.qnetd or _NOBODY
     if seen.server is None:
-        return unmet(f"{seen.address} does not say what it has")
+        return unmet(f"could not determine whether corosync-qnetd is installed on {seen.address}")
     there = seen.server.installed or seen.server.runs
-    return unmet(f"corosync-qnetd is still there on {seen.address}") if there else MET
+    return unmet(f"corosync-qnetd is still installed or running on {seen.address}") if there else MET
 
 
 def _sides(seen: QnetdFacts, nodes: Sequence[str]) -> tuple[QnetdSide, ...]:
@@ -212,7 +218,7 @@ def _sides(seen: QnetdFacts, nodes: Sequence[str]) -> tuple[QnetdSide, ...]:
 
 
 def _left(side: QnetdSide) -> str:
-    return "a running daemon" if side.runs else "keys" if side.leftovers else ""
+    return "a running corosync-qdevice daemon" if side.runs else "keys" if side.leftovers else ""
 
 
 def _others(server: QnetdServer, own: str) -> tuple[str, ...]:
@@ -234,16 +240,18 @@ def _without_link_0(facts: ClusterFacts) -> Iterator[Finding]:
     record = cluster_conf(facts)
     for node in record.conf.nodes if record else ():
         if 0 not in dict(node.addresses):
-            yield NO_ADDRESS_ON_LINK_0.finding(node.name or str(node.nodeid), f"{node.name} has no address on link 0")
+            message = f"{node.name} has no address on corosync link 0"
+            yield NO_ADDRESS_ON_LINK_0.finding(node.name or str(node.nodeid), message)
 
 
 def _part_of_the_cluster(seen: QnetdFacts) -> Iterator[Finding]:
     own = next((side.node for side in seen.sides if side.is_server), None)
     guests = sorted({vmid for side in seen.sides for vmid in side.guests})
     if own:
-        yield QNETD_IN_CLUSTER.finding(seen.address, f"{seen.address} is {own}, a node of the cluster")
+        yield QNETD_IN_CLUSTER.finding(seen.address, f"QNetd server {seen.address} is {own}, a node of this cluster")
     elif guests:
-        yield QNETD_IN_CLUSTER.finding(seen.address, f"{seen.address} is guest {guests[0]} of the cluster")
+        message = f"QNetd server {seen.address} is guest {guests[0]}, which runs in this cluster"
+        yield QNETD_IN_CLUSTER.finding(seen.address, message)
 
 
 def _server(seen: QnetdFacts, sides: Sequence[QnetdSide], *, install: bool) -> Iterator[Finding]:
@@ -252,15 +260,16 @@ def _server(seen: QnetdFacts, sides: Sequence[QnetdSide], *, install: bool) -> I
         yield _no_login(seen, sides)
     elif not seen.server.runs:
         if not install:
-            how = "does not run" if seen.server.installed else "is not installed"
+            how = "is not running" if seen.server.installed else "is not installed"
             yield QNETD_NOT_RUNNING.finding(seen.address, f"{_SERVICE} {how} on {seen.address}")
     else:
         for side in sides:
             if not side.reaches:
-                message = f"{side.node} does not reach TCP port 5403 of {seen.address}"
+                message = f"{side.node} cannot reach QNetd server {seen.address} on TCP port 5403"
                 yield QNETD_OUT_OF_REACH.finding(side.node, message, server=seen.address)
 
 
 def _no_login(seen: QnetdFacts, sides: Sequence[QnetdSide]) -> Finding:
     evidence = [f"{side.node}: {side.refused}" for side in sides if side.refused]
-    return NO_LOGIN_AT_QNETD.finding(seen.address, f"root of no node can log in to {seen.address}", evidence)
+    message = f"no node can log in to QNetd server {seen.address} as root over SSH"
+    return NO_LOGIN_AT_QNETD.finding(seen.address, message, evidence)

@@ -53,7 +53,7 @@ def removal_findings(facts: ClusterFacts, names: Sequence[str], *, dead: bool, p
     """
     staying = tuple(name for name in expected.present(facts) if name not in names)
     if not staying:
-        yield NOBODY_LEFT.finding(names[0], f"without {', '.join(names)} there would be no member left")
+        yield NOBODY_LEFT.finding(names[0], f"removing {', '.join(names)} would leave no online cluster member")
         return
     for node in (node for node in facts.nodes if node.name in names):
         if dead:
@@ -69,17 +69,17 @@ def removal_findings(facts: ClusterFacts, names: Sequence[str], *, dead: bool, p
     device = removal.device_to_remove(facts, names, runs=runs)
     if device:
         away = ", ".join(name for name in expected.absent(facts) if name not in names)
-        how = f"has to go once {away} is back" if away and not runs else "is removed as well"
-        yield QDEVICE_GOES_TOO.finding(facts.cluster, f"the QDevice at {device} {how}", server=device)
+        how = f"must be removed after {away} is back online" if away and not runs else "will also be removed"
+        yield QDEVICE_GOES_TOO.finding(facts.cluster, f"the QDevice on {device} {how}", server=device)
 
 
 def _dead(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
     if standing(facts, node.name) in (Standing.MEMBER, Standing.HALF_JOINED):
-        yield NODE_NOT_DEAD.finding(node.name, f"{node.name} is not dead")
+        yield NODE_NOT_DEAD.finding(node.name, f"cannot remove {node.name} with --dead: the node is still running")
     guests = removal.guests_of(facts, node.pve_name)
     if guests:
         numbers = ", ".join(str(vmid) for vmid, _ in guests)
-        message = f"{count(len(guests), 'guest')} of {node.name} without a node then: {numbers}"
+        message = f"removing {node.name} would leave {count(len(guests), 'guest')} without a node: {numbers}"
         yield GUESTS_STAY_BEHIND.finding(node.name, message, tuple(_who_moves(facts, guests)))
 
 
@@ -91,15 +91,15 @@ def _last_data(facts: ClusterFacts, node: NodeFacts, names: Sequence[str]) -> It
     lost = [f"{one.subject}: {', '.join(one.evidence)}" for one in last_copy.findings(facts, going)]
     if lost:
         yield DEAD_NODE_HAS_LAST_DATA.finding(
-            node.name, f"{node.name} may have the last data of {count(len(lost), 'guest')}", lost
+            node.name, f"{node.name} may hold the only remaining data of {count(len(lost), 'guest')}", lost
         )
 
 
 def _alive(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str], *, provable: bool) -> Iterator[Finding]:
     place = standing(facts, node.name)
     if place is Standing.AWAY or (place is Standing.MEMBER and not node.read):
-        how = "is not a member now" if node.read else "does not answer"
-        yield NODE_DOES_NOT_TAKE_PART.finding(node.name, f"{node.name} {how}")
+        how = "offline in corosync" if node.read else "unreachable"
+        yield NODE_DOES_NOT_TAKE_PART.finding(node.name, f"cannot shut down {node.name} for removal: the node is {how}")
         return
     empty = removal.empty(facts, node=node.name, pve_name=node.pve_name)
     if not empty.met:
@@ -107,25 +107,26 @@ def _alive(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str], *, prov
         yield LEAVING_NODE_HAS_GUESTS.finding(node.name, empty.why, moves, target=staying[0])
     services = node.ceph_services.value if node.ceph_services else None
     if services:
-        message = f"{node.name} runs Ceph: {', '.join(services)}"
+        message = f"{node.name} runs Ceph services: {', '.join(services)}"
         yield CEPH_ON_LEAVING_NODE.finding(node.name, message, name=node.pve_name)
     if place is Standing.MEMBER and not provable:
-        yield OFF_UNPROVABLE.finding(node.name, f"nothing could prove that {node.name} is off once it was shut down")
+        message = f"no BMC is configured to confirm that {node.name} is powered off after its shutdown"
+        yield OFF_UNPROVABLE.finding(node.name, message)
 
 
 def _who_moves(facts: ClusterFacts, guests: Sequence[tuple[int, str]]) -> Iterator[str]:
     """Yield which of a dead node's guests HA has, and which are left to the operator."""
     managed = ha_view(facts, membership(facts)).resources
     if managed is None:
-        yield "it was not seen which of them HA has"
+        yield "could not determine which of these guests are HA resources"
         return
     recovered = {sid for sid, resource in managed.items() if resource.state not in ("disabled", "ignored")}
     by_ha = [str(vmid) for vmid, kind in guests if f"{_SIDS[kind]}:{vmid}" in recovered]
     others = [str(vmid) for vmid, kind in guests if f"{_SIDS[kind]}:{vmid}" not in recovered]
     if by_ha:
-        yield f"HA moves: {', '.join(by_ha)}"
+        yield f"guests that HA recovers: {', '.join(by_ha)}"
     if others:
-        yield f"left to you: {', '.join(others)}"
+        yield f"guests that need manual recovery: {', '.join(others)}"
 
 
 def _moves(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str]) -> Iterator[str]:
@@ -150,13 +151,14 @@ def _ceph(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str]) -> Itera
     if not any(one.ceph_services and one.ceph_services.value for one in facts.seen if one.name in staying):
         return
     commands = [
-        f"ceph osd out $(ceph osd ls-tree {name}), and wait for HEALTH_OK",
+        f"ceph osd out $(ceph osd ls-tree {name})  # then wait for HEALTH_OK",
         f"for id in $(ceph osd ls-tree {name}); do ceph osd purge $id --yes-i-really-mean-it; done",
         f"ceph osd crush remove {name}",
     ]
     if mentions.has_monitor(mentions.mentions(facts, name, staying), name):
-        commands.insert(0, f"ceph mon remove {name}, and its section out of /etc/pve/ceph.conf")
-    yield CEPH_MAY_NEED_NODE.finding(node.name, f"Ceph may still count on {node.name}", commands, node=staying[0])
+        commands.insert(0, f"ceph mon remove {name}  # then delete its section from /etc/pve/ceph.conf")
+    message = f"Ceph may still have OSDs or a monitor registered on {node.name}"
+    yield CEPH_MAY_NEED_NODE.finding(node.name, message, commands, node=staying[0])
 
 
 def _left_over(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str], *, dead: bool) -> Iterator[Finding]:
@@ -176,12 +178,14 @@ def _left_over(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str], *, 
         if not mentions.is_key(line, node.pve_name)
     ]
     if settings:
-        message = f"{node.name} stands in {count(len(settings), 'setting')}"
+        message = f"{node.name} is referenced by {count(len(settings), 'setting')} in /etc/pve"
         yield CONFIGURATION_NAMES_NODE.finding(node.name, message, settings, node=staying[0], name=node.pve_name)
     if standing(facts, node.name) in (Standing.MEMBER, Standing.AWAY):
-        yield MUST_NOT_BOOT_AGAIN.finding(node.name, f"{node.name} must never boot here again with the disk it has")
+        message = f"after its removal, {node.name} must never boot on this network with its current installation"
+        yield MUST_NOT_BOOT_AGAIN.finding(node.name, message)
     if not removal.listed(facts, node.name) and removal.tidy(facts, pve_name=node.pve_name, staying=staying).met:
-        yield NOT_A_NODE_OF_CLUSTER.finding(node.name, f"{node.name} is not in the cluster, and nothing is left of it")
+        message = f"{node.name} is not in the cluster and has no leftover files in /etc/pve"
+        yield NOT_A_NODE_OF_CLUSTER.finding(node.name, message)
 
 
 def _away(facts: ClusterFacts, names: Sequence[str], staying: Sequence[str], *, dead: bool) -> Iterator[Finding]:
@@ -191,14 +195,16 @@ def _away(facts: ClusterFacts, names: Sequence[str], staying: Sequence[str], *, 
     for name in expected.absent(facts):
         if name not in names and not fewer:
             yield NODE_WOULD_MISS_CHANGE.finding(
-                name, f"{name} is away, and would not find the cluster again by itself"
+                name, f"{name} is offline and would not rejoin the cluster automatically after the nodelist changes"
             )
         elif not removal.out(facts, names=(name,)).met and (dead or name not in names):
             if name in proofs:
                 yield from proofs[name].findings
             else:
-                yield AWAY_NODE_NOT_LOOKED_FOR.finding(name, f"{name} is away, and nobody has looked for it")
+                message = f"{name} is offline and has not been checked for signs of life"
+                yield AWAY_NODE_NOT_LOOKED_FOR.finding(name, message)
     status = expected.view(facts)
     if fewer and not dead and status is not None and status.quorate and not cluster_health.disarmed(facts).met:
         for name in cluster_health.armed_nodes(removal.among(facts, staying)):
-            yield WATCHDOG_WOULD_FIRE.finding(name, f"{name} would lose quorum for a while with its watchdog armed")
+            message = f"{name} would temporarily lose quorum while its HA watchdog is armed"
+            yield WATCHDOG_WOULD_FIRE.finding(name, message)

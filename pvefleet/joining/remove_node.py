@@ -21,6 +21,7 @@ from pvefleet.cluster.verdict import Check
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import READ_WHOLE
 from pvefleet.core.words import listed
 from pvefleet.drain.checks import left_by_ha
@@ -58,7 +59,7 @@ if [ -d "$folder" ]; then
     done
     rm -r "$folder"
   else
-    echo "$folder is kept: it has guests"
+    echo "$folder was kept because it contains guest configurations"
   fi
 fi
 without() {{
@@ -120,7 +121,10 @@ def device_later(premise: Premise) -> tuple[str, ...]:
     if premise.runs or not premise.device or not premise.away:
         return ()
     away = ", ".join(premise.away)
-    return (f"the QDevice counts for another number of nodes; once {away} is back: fab cluster.qdevice-remove",)
+    return (
+        "The QDevice is still set up for the previous number of nodes. "
+        f"Bring {away} back online, then remove the QDevice: {PROGRAM} cluster.qdevice-remove",
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,7 +158,7 @@ class RemoveNode(Procedure[Premise]):
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab cluster.status"
+        return f"{PROGRAM} cluster.status"
 
     @property
     def words(self) -> Mapping[str, OperatorStatement]:
@@ -189,14 +193,14 @@ class RemoveNode(Procedure[Premise]):
         """What the operator has to know and do from now on."""
         return (
             *(
-                f"keep {node} off: it must not boot here with the disk it has. To use it again, wipe the disk, or boot "
-                f"it and run fab -H {node} cluster.reset"
+                f"Keep {node} powered off: it must not boot on this network with its current installation. To reuse "
+                f"the node, wipe its disk, or boot it and reset it: {PROGRAM} -H {node} cluster.reset"
                 for node in self.nodes
             ),
-            f"unless it is to join again, take it out of hosts.toml: {', '.join(self.nodes)}",
+            f"Remove {', '.join(self.nodes)} from hosts.toml, unless you plan to join it again.",
             *(
-                f"to have {node} back: fab -H {node} cluster.reset; fab -H {node} cluster.join; its own settings are "
-                "in this run's backup, and RESTORE there says how they come back"
+                f"The local settings of {node} are in this run's backup; its RESTORE file explains how to restore "
+                f"them. To add the node again: {PROGRAM} -H {node} cluster.reset; {PROGRAM} -H {node} cluster.join"
                 for node in self.nodes
             ),
         )
@@ -204,7 +208,10 @@ class RemoveNode(Procedure[Premise]):
     def told(self, premise: Premise) -> tuple[str, ...]:
         """Return the same, and what is to become of a QDevice that could not be removed yet, and of replication."""
         jobs = [job.id for group in premise.jobs for job in group]
-        lost = f"jobs that led back to {self.nodes[0]} are gone ({', '.join(jobs)} may be): fab replication.status"
+        lost = (
+            f"Replication jobs that targeted {self.nodes[0]} after the migration were deleted (possibly "
+            f"{', '.join(jobs)}). Check the remaining jobs: {PROGRAM} replication.status"
+        )
         return (*self.afterwards, *device_later(premise), *((lost,) if jobs else ()))
 
     @property
@@ -212,8 +219,8 @@ class RemoveNode(Procedure[Premise]):
         """How a node comes back that has left the nodelist, or was shut down."""
         names = ",".join(self.nodes)
         return (
-            f"to have {names} back: start it; if it is out of the nodelist, then fab -H {names} cluster.reset; "
-            f"fab -H {names} cluster.join",
+            f"Power on {names} again. A node that was already removed from the nodelist must be reset and joined "
+            f"again: {PROGRAM} -H {names} cluster.reset; {PROGRAM} -H {names} cluster.join",
         )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
@@ -242,7 +249,7 @@ class RemoveNode(Procedure[Premise]):
         record, timers = conf_of_record(facts), cluster_timers(facts)
         staying = tuple(name for name in expected.present(facts) if name not in self.nodes)
         if record is None or timers is None or not staying:
-            raise Refused("no node that would stay says which members it sees")
+            raise Refused("the corosync membership could not be read from any node that would remain in the cluster")
         through = votes.least_risk_first(facts, staying)[0]
         runs = removal.runs(facts, self.nodes, dead=self.dead)
         fewer = removal.votes_to_expect(facts, self.nodes, device=not runs)
@@ -292,12 +299,12 @@ class RemoveNode(Procedure[Premise]):
         if not premise.runs:
             last = () if device_later(premise) else (drop_qdevice_step(through, staying, within=within),)
             return (*steps, *last)
-        title = f"remove the QDevice on {premise.device}: then {premise.leaving[0].before} votes"
+        title = f"remove the QDevice on {premise.device} (new total: {premise.leaving[0].before} votes)"
         drop = drop_qdevice_step(through, (*staying, *self.nodes), within=within, title=title)
         if len(staying) % 2:
             return (drop, *steps)
         again = restore_qdevice_step(through, premise.device, within=within)
-        again = replace(again, title=f"{again.title}: then {premise.leaving[-1].after + 1} votes")
+        again = replace(again, title=f"{again.title} (new total: {premise.leaving[-1].after + 1} votes)")
         drop = replace(drop, act=(*able(through, staying, premise.device), *drop.act), until=again.id)
         return (drop, *steps, again)
 
@@ -308,7 +315,7 @@ class RemoveNode(Procedure[Premise]):
         argv = ("ssh", *(word for option in options for word in ("-o", option)), f"root@{premise.addresses[node]}")
         step = Step(
             id=f"off/{node}",
-            title=f"shut {node} down, and see that it is off",
+            title=f"shut down {node} and verify that it is powered off",
             reads=_PROOF | {Section.GUESTS},
             gate_reads=COPY_READS,
             gate=(
@@ -340,7 +347,7 @@ class RemoveNode(Procedure[Premise]):
         staying, names = gone[0].staying, [leaving.pve_name for leaving in gone]
         return Step(
             id="tidy",
-            title=f"remove what is left of {listed(self.nodes)} in /etc/pve: keys, and directories without guests",
+            title=f"clean up /etc/pve for {listed(self.nodes)}: remove SSH keys and node directories without guests",
             reads=frozenset({Section.MENTIONS}),
             gate=(
                 *(partial(removal.unlisted, pve_name=name, staying=staying) for name in names),
@@ -351,7 +358,7 @@ class RemoveNode(Procedure[Premise]):
                     gone[0].through,
                     ("/bin/sh", "-c", _TIDY, "pvefleet-tidy", name),
                     30.0,
-                    note=f"rm -r /etc/pve/nodes/{name}; take root@{name} out of authorized_keys and known_hosts",
+                    note=f"rm -r /etc/pve/nodes/{name}; remove root@{name} from authorized_keys and known_hosts",
                 )
                 for name in names
             ),

@@ -10,6 +10,7 @@ from typing import ClassVar
 from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster import removal
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine.detached import ended
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -66,7 +67,7 @@ class ResetNode(Procedure[Premise]):
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return f"fab -H {self.node} cluster.join"
+        return f"{PROGRAM} -H {self.node} cluster.join"
 
     @property
     def confirmation(self) -> str:
@@ -76,15 +77,19 @@ class ResetNode(Procedure[Premise]):
     @property
     def afterwards(self) -> tuple[str, ...]:
         """What the operator can do from now on."""
-        keys = f"the other members' root keys were removed from {self.node}, except a key that this run logs in with"
+        keys = f"The other members' root SSH keys were removed from {self.node}, except any key used for this login."
         if self.login_keys is None:
-            keys = f"{self.node} still accepts the members' root keys: remove them from /etc/pve/priv/authorized_keys"
-        return (f"{self.node} is on its own now, and can join a cluster", keys)
+            keys = (
+                f"{self.node} still accepts the root SSH keys of the cluster members. "
+                "Remove them from /etc/pve/priv/authorized_keys on that node."
+            )
+        return (f"{self.node} is now a standalone node and can join a cluster.", keys)
 
     def told(self, premise: Premise) -> tuple[str, ...]:
         """Return the same, and what is to become of a QDevice that could not be removed yet."""
         if premise.untold:
-            return (*self.afterwards, f"if the others still list it, from one of them: fab cluster.remove {self.node}")
+            remove = f"{PROGRAM} cluster.remove {self.node}"
+            return (*self.afterwards, f"If {self.node} is still in the cluster's nodelist, run on a member: {remove}")
         return (*self.afterwards, *(remove_node.device_later(premise.removal) if premise.removal else ()))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
@@ -111,7 +116,7 @@ class ResetNode(Procedure[Premise]):
         node = self.node
         own = Step(
             id=f"separate/{node}",
-            title=f"take the cluster's files off {node}",
+            title=f"remove the cluster configuration from {node}",
             reads=_READS | {Login(node)},
             gate=(
                 partial(separation.apart, node=node),

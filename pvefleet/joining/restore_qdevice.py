@@ -23,9 +23,10 @@ _SETUP_SECONDS = 300.0
 _ABLE = f"""\
 set -u
 refuse() {{ echo "$1"; exit {REFUSED}; }}
-command -v corosync-qdevice-net-certutil >/dev/null || refuse "it lacks a package: apt install corosync-qdevice"
+command -v corosync-qdevice-net-certutil >/dev/null ||
+  refuse "a required package is missing on this node: apt install corosync-qdevice"
 [ -z "$1" ] || said=$(timeout 15 ssh -o BatchMode=yes -o ConnectTimeout=10 "root@$1" true 2>&1 </dev/null) ||
-  refuse "root cannot log in to $1 without being asked: $said"
+  refuse "non-interactive SSH login from this node to root@$1 failed: $said"
 """
 
 
@@ -33,7 +34,7 @@ def able(through: str, nodes: Sequence[str], host: str) -> tuple[Command, ...]:
     """Return the commands that refuse unless *through* could set a QDevice up: all *nodes* need the package."""
 
     def look(node: str, server: str) -> Command:
-        note = "see that corosync-qdevice is installed" + (f"; ssh -o BatchMode=yes {server} true" if server else "")
+        note = "check that corosync-qdevice is installed" + (f"; ssh -o BatchMode=yes {server} true" if server else "")
         return Command(node, ("/bin/sh", "-c", _ABLE, "pvefleet-able", server), 20.0, note=note, may_refuse=True)
 
     return (look(through, host), *(look(node, "") for node in nodes if node != through))
@@ -44,7 +45,7 @@ def drop_qdevice_step(
     members: tuple[str, ...],
     *,
     within: float,
-    title: str = "remove the QDevice: it counts for another number of nodes",
+    title: str = "remove the QDevice, which was set up for a different number of nodes",
 ) -> Step:
     """Return the step that removes the QDevice, on every node and from corosync.conf.
 

@@ -28,7 +28,7 @@ set -u
 known=$1
 shift
 own=$(uname -n | cut -d . -f 1)
-[ -n "$own" ] || {{ echo "the node does not say its name"; exit {REFUSED}; }}
+[ -n "$own" ] || {{ echo "could not determine the hostname of this node"; exit {REFUSED}; }}
 # Whatever has come since the plan was made, and nobody else was seen to have, stays.
 unproven() {{
   [ -d /etc/pve/nodes ] || return 0
@@ -39,7 +39,7 @@ unproven() {{
     NF > 2 && $(NF - 2) != own && !($NF in may_go)'
 }}
 refuse() {{
-  echo "nobody else was seen to have $(echo "$1" | head -n 1): nothing was removed"
+  echo "guest configuration $(echo "$1" | head -n 1) was not found on any other node; nothing was removed"
   exit {REFUSED}
 }}
 mounted() {{ mountpoint -q /etc/pve; }}
@@ -82,14 +82,14 @@ trap back EXIT
 trap 'exit 1' HUP INT TERM
 # A join that still waits for quorum would take this node's own for it, and go on.
 systemctl stop {UNIT}{joining.TASK} 2>/dev/null
-echo "the services end"
+echo "stopping the cluster services"
 systemctl stop pvescheduler pve-ha-lrm pve-ha-crm
 systemctl stop pve-cluster corosync
 # One that an earlier attempt has left.
-local_ends || fail "/etc/pve stays mounted"
-echo "pmxcfs runs alone"
-pmxcfs -l && until_it mounted || fail "pmxcfs does not start in local mode"
-found=$(unproven) || fail "/etc/pve/nodes was not read"
+local_ends || fail "cannot unmount /etc/pve"
+echo "starting pmxcfs in local mode"
+pmxcfs -l && until_it mounted || fail "cannot start pmxcfs in local mode"
+found=$(unproven) || fail "/etc/pve/nodes could not be read"
 if [ -n "$found" ]; then
   back
   trap - EXIT
@@ -99,9 +99,9 @@ if [ -n "$found" ]; then
 fi
 # The keys go first: a second attempt could no longer tell who the members were.
 members=$({{ ls /etc/pve/nodes; sed -n 's/^[[:space:]]*name://p' /etc/corosync/corosync.conf; }} 2>/dev/null | xargs)
-drop_keys {KEYS_DIR}/authorized_keys.root {black_box.KEY_MARK} || fail "cannot remove the agent's keys"
+drop_keys {KEYS_DIR}/authorized_keys.root {black_box.KEY_MARK} || fail "cannot remove the pvefleet agent's SSH keys"
 [ -z "$drop_root_keys" ] || drop_keys /etc/pve/priv/authorized_keys root@ || fail "cannot remove the members' root keys"
-rm -f /etc/pve/corosync.conf /etc/pve/ha/manager_status /etc/pve/ha/crm_commands || fail "/etc/pve takes no writes"
+rm -f /etc/pve/corosync.conf /etc/pve/ha/manager_status /etc/pve/ha/crm_commands || fail "/etc/pve is not writable"
 for file in {" ".join(GONE)}; do rm -f "/etc/pve/$file"; done
 find /etc/pve/nodes -mindepth 1 -maxdepth 1 -type d ! -name "$own" -exec rm -r '{{}}' +
 systemctl stop {black_box.UNIT}.service 2>/dev/null
@@ -110,18 +110,18 @@ rm -rf {black_box.FOLDER}/blackbox.zip {black_box.LAST_SEEN} {black_box.PEERS} |
 find /etc/corosync -mindepth 1 ! -path '/etc/corosync/uidgid.d*' ! -path '/etc/corosync/qnetd*' -delete
 find /var/lib/corosync -mindepth 1 -delete
 trap - EXIT
-echo "the node starts on its own"
+echo "starting the node in standalone mode"
 back
-until_it writable || fail "/etc/pve takes no writes"
+until_it writable || fail "/etc/pve is not writable"
 # A join has begun with an empty database, and not come as far as to fill it.
 if [ ! -d "/etc/pve/nodes/$own" ]; then
-  pvecm updatecerts || fail "/etc/pve could not be filled again"
+  pvecm updatecerts || fail "pvecm updatecerts could not recreate the node's files in /etc/pve"
   systemctl reload-or-restart pveproxy pvedaemon
 fi
-for storage in "$@"; do pvesm set "$storage" --disable 1 || fail "the storage $storage could not be disabled"; done
+for storage in "$@"; do pvesm set "$storage" --disable 1 || fail "cannot disable storage $storage"; done
 systemctl start pve-ha-crm pve-ha-lrm pvescheduler
 systemctl stop {_GUARD}.timer
-echo "the node is on its own"
+echo "the node is now standalone"
 """
 
 
@@ -138,7 +138,7 @@ def separate(
     )
     argv = ("/bin/sh", "-c", settings + _SEPARATE, "pvefleet-separate", ",".join(map(str, elsewhere)), *storages)
     note = (
-        "stop pve-cluster and corosync; pmxcfs -l; rm corosync.conf, authkey, the other nodes' directories and root "
-        "keys, the black box; start again"
+        "stop pve-cluster and corosync; pmxcfs -l; remove corosync.conf, authkey, the other nodes' directories and "
+        "root keys, and the black box; start pve-cluster"
     )
     return detached.start(node, TASK, argv, seconds=SECONDS, note=note)

@@ -37,6 +37,9 @@ TASK = "reset"
 """Name of the detached task on the node."""
 GONE = ("ha/resources.cfg", "ha/rules.cfg", "ha/groups.cfg", "replication.cfg")
 """What would act on the other nodes' guests, or on their copies."""
+_ENABLE_STORAGE = (
+    "When the cluster no longer uses a storage, enable it again on {subject}: `pvesm set {storage} --disable 0`"
+)
 
 
 def separation_findings(facts: ClusterFacts, name: str) -> Iterator[Finding]:
@@ -46,14 +49,14 @@ def separation_findings(facts: ClusterFacts, name: str) -> Iterator[Finding]:
     """
     node = _node(facts, name)
     if not node.read or node.preflight is None or node.preflight.files.value is None or node.guests_owned.value is None:
-        unread = "what it has in /etc/pve was not" if node.read else "it was not"
-        yield NODE_UNREAD.finding(name, f"{name}: {unread} read")
+        unread = f"/etc/pve on {name}" if node.read else name
+        yield NODE_UNREAD.finding(name, f"{unread} could not be read")
         return
     if is_member(facts, name):
-        yield STILL_A_MEMBER.finding(name, f"{name} is a member of {facts.cluster}")
+        yield STILL_A_MEMBER.finding(name, f"{name} is still a member of cluster {facts.cluster}")
         return
     if on_its_own(facts, node=name).met and standing(facts, name) is Standing.ALONE:
-        yield NOTHING_TO_SEPARATE.finding(name, f"{name} is in no cluster, and has nothing left of one")
+        yield NOTHING_TO_SEPARATE.finding(name, f"{name} is already standalone, with no leftover cluster configuration")
         return
     released = watchdog_released(facts, node=name)
     if not released.met:
@@ -62,16 +65,15 @@ def separation_findings(facts: ClusterFacts, name: str) -> Iterator[Finding]:
     if not last(facts, name):
         yield from _both_sides(node)
         if standing(facts, name) in (Standing.AWAY, Standing.HALF_JOINED) and not cut_off(facts, name):
-            yield STILL_LISTED.finding(name, f"the nodelist of {facts.cluster} has {name}")
+            yield STILL_LISTED.finding(name, f"{name} is still in the corosync nodelist of cluster {facts.cluster}")
     files = node.preflight.files.value.configured
-    changed = [f"/etc/pve/{file} goes" for file in GONE if file in files]
-    changed += [f"storage {storage} is disabled" for storage in shared_storages(facts, name)]
+    changed = [f"/etc/pve/{file} will be deleted" for file in GONE if file in files]
+    changed += [f"storage {storage} will be disabled" for storage in shared_storages(facts, name)]
     if changed:
-        message, shared = f"{name} does not keep all of the cluster's configuration", shared_storages(facts, name)
-        fix = ""
-        if shared:
-            fix = f"Once a storage is the node's alone, enable it. On {{subject}}: pvesm set {shared[0]} --disable 0"
-        yield KEEPS_CLUSTER_CONFIGURATION.finding(name, message, changed, fix=fix)
+        message = f"the reset deletes or disables part of the configuration on {name}"
+        shared = shared_storages(facts, name)
+        fix = _ENABLE_STORAGE if shared else ""
+        yield KEEPS_CLUSTER_CONFIGURATION.finding(name, message, changed, fix=fix, storage=shared[:1])
 
 
 def _nobody_elses(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
@@ -82,7 +84,7 @@ def _nobody_elses(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
         evidence = [f"{one.vmid} ({one.type}), /etc/pve/nodes/{one.node}" for one in lost]
         folder = "lxc" if lost[0].type == "lxc" else "qemu-server"
         message = (
-            f"{node.name} would lose the configuration of {count(len(lost), 'guest')}: nobody else was seen to have it"
+            f"resetting {node.name} would delete {count(len(lost), 'guest configuration')} not found on any other node"
         )
         yield LAST_CONFIGURATIONS_WOULD_GO.finding(
             node.name,
@@ -139,7 +141,8 @@ def _both_sides(node: NodeFacts) -> Iterator[Finding]:
     owned = node.guests_owned.value.guests if node.guests_owned.value else ()
     mine = [str(guest.vmid) for guest in owned if guest.node == node.pve_name]
     if mine:
-        yield KEEPS_GUESTS.finding(node.name, f"{node.name} has the configuration of {', '.join(mine)}")
+        message = f"{node.name} keeps guest configurations that the cluster may also have: {', '.join(mine)}"
+        yield KEEPS_GUESTS.finding(node.name, message)
 
 
 def last(facts: ClusterFacts, name: str) -> bool:
@@ -175,7 +178,7 @@ def cut_off(facts: ClusterFacts, name: str) -> bool:
 def apart(facts: ClusterFacts, *, node: str) -> Verdict:
     """May it be separated: no member, by anybody's view, and nothing runs on it that the cluster could run, too?"""
     if is_member(facts, node):
-        return unmet(f"{node} is a member of {facts.cluster}")
+        return unmet(f"{node} is still a member of cluster {facts.cluster}")
     return MET if last(facts, node) else nothing_runs(_node(facts, node))
 
 
@@ -183,9 +186,9 @@ def nothing_runs(node: NodeFacts) -> Verdict:
     """Is it known that no guest runs on the node?"""
     running = node.guest_processes.value if node.guest_processes else None
     if running is None:
-        return unmet(f"it was not seen what runs on {node.name}")
+        return unmet(f"could not determine which guests are running on {node.name}")
     found = sorted(running.vms | running.containers)
-    return unmet(f"on {node.name} there run: {', '.join(map(str, found))}") if found else MET
+    return unmet(f"guests are running on {node.name}: {', '.join(map(str, found))}") if found else MET
 
 
 def watchdog_released(facts: ClusterFacts, *, node: str) -> Verdict:
@@ -193,18 +196,18 @@ def watchdog_released(facts: ClusterFacts, *, node: str) -> Verdict:
     seen = _node(facts, node)
     watchdog = seen.ha.watchdog.value if seen.ha else None
     if watchdog is None:
-        return unmet(f"it was not seen whether the watchdog of {node} is armed")
+        return unmet(f"could not determine whether the HA watchdog of {node} is armed")
     if not watchdog.armed or in_no_cluster(seen) or (seen.quorum.value and seen.quorum.value.quorate):
         return MET
-    lacks = "it has no quorum" if seen.quorum.value else "it was not seen whether it has quorum"
-    return unmet(f"the watchdog of {node} is armed, and {lacks}")
+    lacks = "the node is not quorate" if seen.quorum.value else "the node's quorum status is unknown"
+    return unmet(f"the HA watchdog of {node} is armed, and {lacks}")
 
 
 def on_its_own(facts: ClusterFacts, *, node: str) -> Verdict:
     """Is the node in no cluster, with nothing left that keeps it out of the next one, and a writable /etc/pve?"""
     seen = _node(facts, node)
     if not seen.read or seen.preflight is None:
-        return unmet(f"{node} was not read: {seen.error.message if seen.error else 'no answer'}")
+        return unmet(f"{node} could not be read: {seen.error.message if seen.error else 'no response'}")
     for what, file in (
         ("a corosync.conf", seen.conf_running_file),
         ("a corosync.conf", seen.conf_cluster_file),
@@ -212,14 +215,14 @@ def on_its_own(facts: ClusterFacts, *, node: str) -> Verdict:
     ):
         if file.kind is not ProblemKind.ABSENT:
             still = f"{node} still has {what}"
-            return unmet(f"it was not seen whether {still}" if file.problem else still)
+            return unmet(f"could not determine whether {still}" if file.problem else still)
     files = seen.preflight.files.value
     if files is None:
-        return unmet(f"/etc/pve/nodes on {node} was not read")
+        return unmet(f"/etc/pve/nodes on {node} could not be read")
     if files.nodes != (seen.pve_name,):
         return unmet(f"/etc/pve/nodes on {node} still has the other nodes' directories")
     state = seen.pmxcfs.value
-    return MET if state is not None and state.writable else unmet(f"/etc/pve on {node} takes no writes")
+    return MET if state is not None and state.writable else unmet(f"/etc/pve on {node} is not writable")
 
 
 def ended(facts: ClusterFacts, *, node: str, storages: Collection[str]) -> Verdict:
@@ -228,10 +231,10 @@ def ended(facts: ClusterFacts, *, node: str, storages: Collection[str]) -> Verdi
     if task is not None and task.failure:
         return lost(f"{node}: {task.failure}", undone=task.exit == REFUSED)
     if task is not None and task.runs:
-        return unmet(f"{node}: {task.said or 'it has said nothing yet'}")
+        return unmet(f"{node}: {task.said or 'the reset is running, no output yet'}")
     enabled = sorted(set(shared_storages(facts, node)) & set(storages))
     if enabled:
-        return unmet(f"{node} still uses the storage {enabled[0]}")
+        return unmet(f"shared storage {enabled[0]} is still enabled on {node}")
     return login_works(facts, node=node)
 
 

@@ -63,7 +63,7 @@ def trust_qnetd(fleet: Fleet, address: str, *, fingerprint: str, yes: bool) -> T
 
     inventory = fleet.inventory
     if inventory is None:
-        raise UsageError("host keys are kept on the machine that connects, not on the node")
+        raise UsageError("cannot run cluster.trust on a node: host keys are stored on the workstation")
     ip_address(address)
     pinned_types = known_hosts.read(inventory.known_hosts).key_types(address)
     nodes = tuple(fleet.connect_again(entry) for entry in fleet.targets)
@@ -71,13 +71,17 @@ def trust_qnetd(fleet: Fleet, address: str, *, fingerprint: str, yes: bool) -> T
         asked = fleet.fan_out(lambda node: _ask(node, address, pinned_types), nodes=nodes, seconds=_SECONDS)
         told = {one.node: one.value for one in asked if one.value is not None}
         lost = tuple(
-            TrustRow(one.node, TrustState.UNREACHABLE, "", "", one.error.message if one.error else "no answer")
+            TrustRow(one.node, TrustState.UNREACHABLE, "", "", one.error.message if one.error else "no response")
             for one in asked
             if one.value is None
         )
         shown = {one.shown for one in told.values() if one.shown}
         if len(shown) != 1:
-            why = "the nodes are shown different keys" if shown else "it shows no node a host key"
+            why = (
+                "the QNetd server presents different host keys to different nodes"
+                if shown
+                else "no node received an SSH host key from the QNetd server"
+            )
             state = TrustState.CHANGED if shown else TrustState.UNREACHABLE
             return TrustReport(str(inventory.known_hosts), (TrustRow(address, state, "", "", why), *lost))
         (key,) = shown
@@ -137,7 +141,7 @@ def _prove(fleet: Fleet, nodes: Sequence[Node], address: str, pin: str) -> dict[
         return "" if result.exit == 0 else result.text.strip() or f"exit status {result.exit}"
 
     proven = fleet.fan_out(work, nodes=nodes, seconds=_SECONDS)
-    return {one.node: "no answer" if one.value is None else one.value for one in proven}
+    return {one.node: "no response" if one.value is None else one.value for one in proven}
 
 
 def _row(node: str, own: str, before: str, after: str, refused: str) -> TrustRow:
@@ -145,5 +149,5 @@ def _row(node: str, own: str, before: str, after: str, refused: str) -> TrustRow
     label = rest.partition(" ")[2]
     if not after:
         return TrustRow(node, TrustState.ADDED if before else TrustState.KNOWN, kind, label, "")
-    note = f"we could not log in to the server ourselves: {refused}" if refused else after
+    note = f"could not log in to the QNetd server to authorize the node's key: {refused}" if refused else after
     return TrustRow(node, TrustState.UNREACHABLE, kind, label, note)
