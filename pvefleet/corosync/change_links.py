@@ -17,6 +17,7 @@ from pvefleet.cluster.membership import conf_of_record, membership
 from pvefleet.cluster.totem import ConfEdit
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.corosync import corosync_change, link_edit, link_findings
 from pvefleet.corosync import write_corosync_conf as writing
 from pvefleet.corosync.corosync_edit import next_version, with_version
@@ -46,7 +47,7 @@ class _Change(Procedure[writing.Premise]):
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab cluster.links"
+        return f"{PROGRAM} cluster.links"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what would leave somebody without a link, and whose watchdog is armed meanwhile."""
@@ -64,13 +65,13 @@ class _Change(Procedure[writing.Premise]):
         """Return the new contents."""
         record = conf_of_record(facts)
         if record is None:
-            raise Refused("no node gave its corosync.conf")
+            raise Refused("corosync.conf could not be read from any node")
         # Versions count on from the highest that any node has, wherever it has it.
         conf = with_version(record.conf, next_version(writing.versions_seen(facts)) - 1)
         try:
             return writing.premise(facts, self._edits(conf), disarms=self.disarm_ha and disarmed_ha.needed(facts))
         except (ParseError, ValueError) as error:
-            raise Refused(f"there is no such change: {error}") from error
+            raise Refused(f"cannot {self.summary}: {error}") from error
 
     def lanes(self, premise: writing.Premise) -> Iterator[Lane]:
         """Yield one lane."""
@@ -118,7 +119,7 @@ class AddLink(_Change):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"add link {self.link}"
+        return f"add corosync link {self.link}"
 
     def _speaks_against(self, conf: CorosyncConf, world: LinkWorld) -> Iterator[Finding]:
         return link_findings.add_findings(conf, self.link, _with_usual(conf, self.usual, self.addresses), world)
@@ -136,7 +137,7 @@ class RemoveLink(_Change):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"remove link {self.link}"
+        return f"remove corosync link {self.link}"
 
     def _speaks_against(self, conf: CorosyncConf, world: LinkWorld) -> Iterator[Finding]:
         return link_findings.remove_findings(conf, self.link, world)
@@ -166,7 +167,7 @@ class ChangeLink(_Change):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"give link {self.link} other addresses"
+        return f"change the addresses of corosync link {self.link}"
 
     def _aside(self, conf: CorosyncConf) -> tuple[int, Mapping[str, str]] | None:
         return None if self.over is None else (self.over, _with_usual(conf, self.over_usual, self.over_addresses))

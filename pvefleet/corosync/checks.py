@@ -113,7 +113,7 @@ def _note(node: NodeFacts) -> str:
     if node.error is not None:
         return node.error.message
     if in_no_cluster(node):
-        return "in no cluster"
+        return "not in a cluster"
     for seen in (node.conf_running_file, node.cmap, node.conf_cluster_file):
         if seen.problem is not None:
             return f"{seen.source}: {seen.problem.message}"
@@ -201,7 +201,7 @@ def _contents(facts: ClusterFacts) -> Iterator[Finding]:
     for version, contents in digests.items():
         if len(contents) > 1:
             evidence = [f"{digest[:12]}…: {', '.join(files)}" for digest, files in contents.items()]
-            message = f"{len(contents)} different files have version {version}"
+            message = f"{len(contents)} different corosync.conf files have the same config_version {version}"
             yield SAME_VERSION_OTHER_CONTENT.finding(facts.cluster or facts.here or "cluster", message, evidence)
 
 
@@ -213,7 +213,7 @@ def _refused(facts: ClusterFacts) -> Iterator[Finding]:
             status = f"config.reload_status is {node.cmap.value.get('config.reload_status')}"
             said.setdefault((status, reason) if reason else (status,), []).append(node.name)
     for evidence, names in said.items():
-        yield _of_nodes(facts, RELOAD_REFUSED, names, "corosync on {} refused the last reload", evidence)
+        yield _of_nodes(facts, RELOAD_REFUSED, names, "corosync on {} rejected the last configuration reload", evidence)
 
 
 def _drift(facts: ClusterFacts, drift: tuple[DriftRow, ...]) -> Iterator[Finding]:
@@ -224,14 +224,14 @@ def _drift(facts: ClusterFacts, drift: tuple[DriftRow, ...]) -> Iterator[Finding
         if node.conf_running_file.value and node.conf_running_file.value.conf.config_version != running_version(node)
     }
     for waits, kind, what in (
-        (Waits.RELOAD, RUNS_WITH_OTHER_VALUES, "corosync on {} runs with other values than its file holds"),
-        (Waits.RESTART, VALUES_WAIT_FOR_RESTART, "corosync on {} has values that wait for a restart"),
-        (Waits.REFUSED, ADDRESS_CHANGED_IN_PLACE, "corosync on {} cannot load an address that was changed in place"),
+        (Waits.RELOAD, RUNS_WITH_OTHER_VALUES, "corosync on {} is running with values that differ from corosync.conf"),
+        (Waits.RESTART, VALUES_WAIT_FOR_RESTART, "corosync on {} must be restarted to apply changed settings"),
+        (Waits.REFUSED, ADDRESS_CHANGED_IN_PLACE, "corosync on {} cannot apply a changed address to an active link"),
     ):
         by_node: dict[str, list[str]] = {}
         for row in drift:
             if row.waits is waits:
-                line = f"{row.key}: file {_said(row.local)}, runs {_said(row.running)}"
+                line = f"{row.key}: {_said(row.local)} in corosync.conf, {_said(row.running)} at runtime"
                 for name in row.nodes:
                     by_node.setdefault(name, []).append(line)
         alike: dict[tuple[str, ...], list[str]] = {}
@@ -242,7 +242,8 @@ def _drift(facts: ClusterFacts, drift: tuple[DriftRow, ...]) -> Iterator[Finding
             yield _of_nodes(facts, kind, names, what, evidence)
     late = sorted({name for row in drift if row.waits is Waits.NEXT_RELOAD for name in row.nodes})
     if late:
-        yield _of_nodes(facts, LINK_TIMERS_LATE, late, "the link timers of {} follow with the next reload", ())
+        message = "the corosync link timers on {} are outdated until the next configuration reload"
+        yield _of_nodes(facts, LINK_TIMERS_LATE, late, message, ())
 
 
 def _of_nodes(
@@ -254,7 +255,7 @@ def _of_nodes(
 
 
 def _said(value: str | None) -> str:
-    return "does not say" if value is None else value
+    return "not set" if value is None else value
 
 
 def _timers(facts: ClusterFacts, members: Membership, conf: CorosyncConf) -> Iterator[Finding]:

@@ -30,8 +30,9 @@ def leftover_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield one finding for each node that still has the fallback of another change."""
     for name, found in fallbacks(facts).items():
         if found is not None and (found.armed or found.acts):
-            when = f"it fires in {found.left:.0f} s" if found.left is not None else "it is at work"
-            yield OTHER_FALLBACK_SET.finding(name, f"{name} has the fallback of version {found.version}: {when}")
+            when = f"its timer fires in {found.left:.0f} s" if found.left is not None else "the rollback is running"
+            message = f"{name} has a pending automatic rollback of corosync.conf version {found.version}: {when}"
+            yield OTHER_FALLBACK_SET.finding(name, message)
 
 
 def versions(facts: ClusterFacts) -> dict[str, str]:
@@ -70,9 +71,9 @@ def staged_or_written(facts: ClusterFacts, *, later: Sequence[str]) -> Verdict:
         return MET
     for name, found in fallbacks(facts).items():
         if found is None:
-            return unmet(f"it was not seen what is staged on {name}")
+            return unmet(f"could not determine whether the new corosync.conf is staged on {name}")
         if found.new != later[0]:
-            return unmet(f"the new configuration is not staged on {name}")
+            return unmet(f"the new corosync.conf is not staged on {name}")
     return MET
 
 
@@ -80,9 +81,9 @@ def accepted(facts: ClusterFacts) -> Verdict:
     """Does corosync on every node take the staged content?"""
     for name, found in fallbacks(facts).items():
         if found is None or not found.test:
-            return unmet(f"corosync on {name} was not asked about the new configuration")
+            return unmet(f"the new corosync.conf has not been validated on {name}")
         if found.test != "ok":
-            return unmet(f"corosync on {name} would refuse the new configuration: {found.test}")
+            return unmet(f"corosync on {name} would reject the new configuration: {found.test}")
     return MET
 
 
@@ -95,11 +96,14 @@ def armed(facts: ClusterFacts, *, version: int, seconds: float) -> Verdict:
     """Is the fallback of this version set on every node, with so many seconds left?"""
     for name, found in fallbacks(facts).items():
         if found is None:
-            return unmet(f"it was not seen whether the fallback is set on {name}")
+            return unmet(f"could not determine whether the corosync.conf rollback timer is armed on {name}")
         if found.version != version or not found.armed:
-            return unmet(f"the fallback is not set on {name}")
+            return unmet(f"the corosync.conf rollback timer is not armed on {name}")
         if found.left is None or found.left < seconds:
-            return unmet(f"the fallback of {name} would fire in {found.left or 0:.0f} s, before the change is proven")
+            return unmet(
+                f"the corosync.conf rollback timer on {name} would fire in {found.left or 0:.0f} s, "
+                "before the change can be verified"
+            )
     return MET
 
 
@@ -107,9 +111,9 @@ def idle(facts: ClusterFacts) -> Verdict:
     """Is no fallback at work right now?"""
     for name, found in fallbacks(facts).items():
         if found is None:
-            return unmet(f"it was not seen whether a fallback is at work on {name}")
+            return unmet(f"could not determine whether a corosync.conf rollback is running on {name}")
         if found.acts:
-            return unmet(f"the fallback on {name} is at work")
+            return unmet(f"an automatic rollback of corosync.conf is running on {name}")
     return MET
 
 
@@ -117,10 +121,10 @@ def gone(facts: ClusterFacts) -> Verdict:
     """Is nothing of a fallback left on any node, by each node's own word?"""
     for name, found in fallbacks(facts).items():
         if found is None:
-            return unmet(f"{name} did not say that its fallback is gone")
+            return unmet(f"could not confirm that the corosync.conf rollback timer was removed from {name}")
         if not found.gone:
-            what = ", ".join(found.files) or f"its timer is {found.timer}, its service {found.service}"
-            return unmet(f"the fallback on {name} is not gone: {what}")
+            what = ", ".join(found.files) or f"timer {found.timer}, service {found.service}"
+            return unmet(f"the corosync.conf rollback timer is still installed on {name}: {what}")
     return MET
 
 
@@ -132,16 +136,19 @@ def written(facts: ClusterFacts, *, digests: Collection[str], put_back: str = ""
     for node in facts.seen:
         record = node.conf_cluster_file.value
         if record is None:
-            return unmet(f"/etc/pve/corosync.conf on {node.name} was not read")
+            return unmet(f"/etc/pve/corosync.conf on {node.name} could not be read")
         if record.digest == put_back and put_back not in digests:
             version = record.conf.config_version
             return unmet(
-                f"the fallback has put the old configuration back, as version {version}: this run can only be undone, "
-                "and started anew"
+                f"the automatic rollback restored the previous corosync.conf as version {version}; "
+                "undo this run, then start the change again"
             )
         if record.digest not in digests:
-            return unmet(f"/etc/pve/corosync.conf on {node.name} has version {record.conf.config_version}")
-    return MET if facts.seen else unmet("no node was read")
+            version = record.conf.config_version
+            return unmet(
+                f"/etc/pve/corosync.conf on {node.name} does not have the expected content (version {version})"
+            )
+    return MET if facts.seen else unmet("no node could be read")
 
 
 def runs_version(facts: ClusterFacts, *, version: int) -> Verdict:
@@ -152,12 +159,12 @@ def runs_version(facts: ClusterFacts, *, version: int) -> Verdict:
     for node in facts.nodes:
         cmap = node.cmap.value
         if cmap is None or cmap.int("totem.config_version") != version:
-            return unmet(f"{node.name} does not run version {version}")
+            return unmet(f"corosync on {node.name} is not running config version {version}")
         for entry in cmap.under("runtime.members."):
             if entry.key.endswith(".status") and entry.value == "joined":
                 key = entry.key.removesuffix(".status") + ".config_version"
                 if cmap.int(key) != version:
-                    return unmet(f"{node.name} sees a member with version {cmap.get(key)}, not {version}")
+                    return unmet(f"{node.name} reports a member with config version {cmap.get(key)}, not {version}")
     return MET
 
 
@@ -165,7 +172,8 @@ def links_up(facts: ClusterFacts, *, links: Collection[int]) -> Verdict:
     """Are these links connected between all nodes, by both ends' views?"""
     rows = [row for row in link_rows(facts, membership(facts)) if row.link in links]
     if not rows or {row.link for row in rows} != set(links):
-        return unmet(f"not every node has {', '.join(f'link {one}' for one in sorted(links)) or 'a link that stays'}")
+        wanted = ", ".join(f"link {link}" for link in sorted(links))
+        return unmet(f"not all nodes have corosync {wanted}" if wanted else "no other corosync link would remain")
     return cluster_health.all_connected(rows)
 
 

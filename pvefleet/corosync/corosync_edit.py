@@ -48,7 +48,7 @@ def revert_of(old: CorosyncConf, new: CorosyncConf) -> str:
 def edit(what: str, old: CorosyncConf, new: CorosyncConf) -> ConfEdit:
     """Return the edit that takes the cluster from *old* to *new*; ValueError where the version does not grow."""
     if new.config_version <= old.config_version:
-        raise ValueError(f"version {new.config_version} does not follow {old.config_version}")
+        raise ValueError(f"config_version {new.config_version} is not higher than {old.config_version}")
     text = serialise(new)
     diff = tuple(difflib.unified_diff(serialise(old).splitlines(), text.splitlines(), lineterm=""))
     return ConfEdit(what, new.config_version, text, revert_of(old, new), diff[2:])
@@ -106,15 +106,16 @@ def edit_findings(old: CorosyncConf, new: CorosyncConf, subject: str) -> Iterato
     both parsers read the text as it is meant.
     """
     if new.config_version <= old.config_version:
-        message = f"version {new.config_version} would not replace version {old.config_version}"
+        message = f"the new config_version {new.config_version} is not higher than the current {old.config_version}"
         yield VERSION_WOULD_NOT_GROW.finding(subject, message)
     before = {node.nodeid: node for node in old.nodes}
     after = {node.nodeid: node for node in new.nodes}
     names = {nodeid: (node.name, node.votes) for nodeid, node in before.items()}
     if names != {nodeid: (node.name, node.votes) for nodeid, node in after.items()}:
-        yield EDIT_TOUCHES_MORE.finding(subject, "the change would touch the list of nodes, their ids, names or votes")
+        message = "the edit would change the nodes, node IDs, names or votes in corosync.conf"
+        yield EDIT_TOUCHES_MORE.finding(subject, message)
     if _quorum(old) != _quorum(new):
-        yield EDIT_TOUCHES_MORE.finding(subject, "the change would touch the quorum section")
+        yield EDIT_TOUCHES_MORE.finding(subject, "the edit would change the quorum section of corosync.conf")
     moved = [
         (node.name or str(nodeid), number, address, dict(before[nodeid].addresses)[number])
         for nodeid, node in after.items()
@@ -125,12 +126,12 @@ def edit_findings(old: CorosyncConf, new: CorosyncConf, subject: str) -> Iterato
     if moved:
         evidence = [f"{name}: link {number}, {address} instead of {was}" for name, number, address, was in moved]
         name, number, address, _ = moved[0]
-        message = "an address would change in place"
+        message = "the edit would change the address of an active corosync link"
         yield ADDRESS_WOULD_CHANGE_IN_PLACE.finding(subject, message, evidence, node=name, link=number, address=address)
     links = {node.nodeid: frozenset(number for number, _ in node.addresses) for node in new.nodes}
     if len(set(links.values())) > 1:
         evidence = [f"{after[one].name or one}: link {sorted(has)}" for one, has in links.items()]
-        yield LINKS_WOULD_DIFFER.finding(subject, "not all nodes would have the same links", evidence)
+        yield LINKS_WOULD_DIFFER.finding(subject, "not all nodes would have the same corosync links", evidence)
     yield from unreadable(new, subject)
 
 
@@ -144,5 +145,5 @@ def unreadable(conf: CorosyncConf, subject: str) -> Iterator[Finding]:
     found = [f"line {line}: {why}" if line else why for line, why in objections(conf)]
     if found:
         yield CONF_NOT_READ_AS_MEANT.finding(
-            subject, "corosync and Proxmox VE would not read corosync.conf the same way", found
+            subject, "corosync and Proxmox VE would parse corosync.conf differently", found
         )

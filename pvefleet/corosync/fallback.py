@@ -50,7 +50,7 @@ while read -r key value; do
   case $key in version) new=$value ;; ids) ids=$value ;; links) links=$value ;; esac
 done <"$dir/plan"
 back=$((new + 1))
-say() {{ logger -t pvefleet -- "fallback: $1"; }}
+say() {{ logger -t pvefleet -- "corosync.conf rollback: $1"; }}
 {LOCK}over() {{
   say "$1"
   release
@@ -98,14 +98,14 @@ while :; do
   now=$(version_in "$own")
   now=${{now:-0}}
   for file in "$own" "$record"; do
-    ! theirs "$file" || over "a newer configuration is in place: version $held"
+    ! theirs "$file" || over "not needed, a newer configuration is in place (version $held)"
   done
   if [ "$now" -ge "$new" ]; then
     together "$now" && {{ [ "$now" -eq "$back" ] || linked; }} && [ "$(version_in "$record")" = "$now" ] &&
-      over "the cluster is whole on version $now: nothing to do"
+      over "not needed, all nodes are connected and running version $now"
   elif alike "$now"; then
     # Whoever is away now is away for another reason, and could not come back to a version that it has slept through.
-    over "nothing was changed: version $now"
+    over "not needed, the configuration was not changed (version $now)"
   elif [ "$patience" -gt 0 ] && ! quorate && systemctl is-active --quiet corosync; then
     # Cut off before the change came here, if it ever came: the others tell, once they are there again.
     patience=$((patience - 1)) tries=$((tries + 1))
@@ -114,18 +114,18 @@ while :; do
   [ "$tries" -gt 0 ] || break
   sleep 1
 done
-say "the cluster is not whole: the old configuration comes back as version $back"
+say "the cluster is not fully connected, restoring the previous configuration as version $back"
 if ! {{ writable && write_back; }} || ! cmp -s "$dir/revert" "$own"; then
   if ! cmp -s "$dir/revert" "$own"; then
     (umask 022; cp "$dir/revert" "$own.pvefleet") && sync "$own.pvefleet" && mv -T "$own.pvefleet" "$own"
   fi
-  timeout 20 corosync-cfgtool -R >/dev/null 2>&1 || say "corosync does not reload"
+  timeout 20 corosync-cfgtool -R >/dev/null 2>&1 || say "the corosync reload failed"
 fi
 tries=15
 until quorate; do
   tries=$((tries - 1))
   if [ "$tries" -le 0 ]; then
-    say "no quorum after the reload: corosync is restarted"
+    say "not quorate after the reload, restarting corosync"
     systemctl reset-failed corosync 2>/dev/null
     timeout 60 systemctl restart corosync
     break
@@ -135,12 +135,12 @@ done
 tries=600
 until writable && write_back; do
   tries=$((tries - 1))
-  [ "$tries" -gt 0 ] || {{ say "still no quorum: this node needs hands"; exit 1; }}
+  [ "$tries" -gt 0 ] || {{ say "still not quorate, manual intervention required on this node"; exit 1; }}
   sleep 1
 done
 [ "$(corosync-cmapctl -g totem.config_version 2>/dev/null | sed 's/.*= //')" = "$back" ] ||
   timeout 20 corosync-cfgtool -R >/dev/null 2>&1
-over "the old configuration is back as version $back"
+over "restored the previous configuration as version $back"
 """
 
 _STAGE = f"""\
@@ -173,7 +173,7 @@ systemctl stop {UNIT}.timer 2>/dev/null || true
 deadline=$(($(date +%s) + $1))
 cat >{UNITS}/{UNIT}.service <<'end of the unit'
 [Unit]
-Description=Put the old corosync.conf back where a change has cut this cluster
+Description=Roll back corosync.conf if a change has partitioned the cluster
 After=corosync.service pve-cluster.service
 
 [Service]
@@ -184,7 +184,7 @@ WantedBy=multi-user.target
 end of the unit
 cat >{UNITS}/{UNIT}.timer <<END
 [Unit]
-Description=Put the old corosync.conf back unless this is cancelled
+Description=Rollback timer for an unverified corosync.conf change
 
 [Timer]
 OnCalendar=@$deadline
@@ -207,7 +207,7 @@ _CANCEL = f"""\
 set -u
 if [ -d {FOLDER} ]; then
   exec 9>>{FOLDER}/busy
-  flock -n 9 || {{ echo "the fallback is at work"; exit 1; }}
+  flock -n 9 || {{ echo "an automatic rollback of corosync.conf is running"; exit 1; }}
 fi
 if [ -e {UNITS}/{UNIT}.timer ] || [ -e {UNITS}/{UNIT}.service ]; then
   systemctl -q disable {UNIT}.timer {UNIT}.service
@@ -232,13 +232,13 @@ def stage(node: str, edit: ConfEdit, ids: Sequence[int], links: int) -> Command:
     """
     both = f"{edit.text}{_PARTS}\n{edit.revert}".encode()
     arguments = (str(edit.version), " ".join(map(str, ids)), str(links))
-    note = f"lay version {edit.version} and the old content aside; corosync -t"
+    note = f"stage corosync.conf version {edit.version} and its rollback file; corosync -t"
     return Command(node, ("/bin/sh", "-c", _STAGE, "pvefleet-stage", *arguments), _STAGE_SECONDS, both, note)
 
 
 def arm(node: str, seconds: int) -> Command:
     """Return the command that sets the fallback: it fires after so many seconds, also after a reboot."""
-    note = f"{UNIT}.timer: if the cluster is cut in {seconds} s, put the old corosync.conf back"
+    note = f"{UNIT}.timer: restore the previous corosync.conf in {seconds} s if the cluster is partitioned"
     return Command(node, ("/bin/sh", "-c", _ARM, "pvefleet-arm", str(seconds)), _ARM_SECONDS, note=note)
 
 

@@ -75,7 +75,7 @@ def change_link(
     the traffic meanwhile. It is added first, and stays: a cluster of one link needs it, and is better off with it.
     """
     if number not in link_numbers(conf):
-        raise ValueError(f"there is no link {number}")
+        raise ValueError(f"link {number} does not exist")
     steps: list[tuple[str, CorosyncConf]] = []
     now = conf
     if aside is not None:
@@ -97,9 +97,9 @@ def with_link(
     """Return *conf* with one more link, and *settings* in its ``interface`` section; the version stays."""
     names = {node.name or str(node.nodeid) for node in conf.nodes}
     if number not in LINKS or number in link_numbers(conf):
-        raise ValueError(f"link {number} cannot be added")
+        raise ValueError(f"link {number} already exists or is not in the range 0 to 7")
     if names != set(addresses):
-        raise ValueError(f"not one address for each of {', '.join(sorted(names))}")
+        raise ValueError(f"exactly one address is required for each of {', '.join(sorted(names))}")
     nodelist = conf.section("nodelist")
     for node in nodelist.sections("node"):
         address = addresses[node.get("name") or node.get("nodeid") or ""]
@@ -125,9 +125,9 @@ def _with_address(node: Section, number: int, address: str) -> Section:
 def without_link(conf: CorosyncConf, number: int) -> CorosyncConf:
     """Return *conf* without a link, its addresses and its ``interface`` section; the version stays."""
     if number not in link_numbers(conf):
-        raise ValueError(f"there is no link {number}")
+        raise ValueError(f"link {number} does not exist")
     if any(not [one for one, _ in node.addresses if one != number] for node in conf.nodes):
-        raise ValueError(f"link {number} is the last one of a node")
+        raise ValueError(f"link {number} is the only link of at least one node")
     nodelist = conf.section("nodelist")
     for node in nodelist.sections("node"):
         nodelist = exchanged(nodelist, node, without_setting(node, f"ring{number}_addr"))
@@ -161,17 +161,20 @@ def token_findings(old: CorosyncConf, new: CorosyncConf, *, ha_managed: bool) ->
     before, after = configured(old), configured(new)
     if before.counted == after.counted:
         return
-    lines = [f"now: {_token_sum(old, before.counted)}", f"then: {_token_sum(new, after.counted)}"]
+    lines = [f"before: {_token_sum(old, before.counted)}", f"after: {_token_sum(new, after.counted)}"]
     if before.token != after.token:
-        message = f"the effective token changes from {before.token} ms to {after.token} ms"
+        message = f"the effective corosync token timeout changes from {before.token} ms to {after.token} ms"
         yield TOKEN_CHANGES.finding(new.cluster_name, message, lines)
         yield from timer_findings(new, len(new.nodes), ha_managed)
     elif old.section("totem").get("token") != new.section("totem").get("token"):
         alone = configured(old, counted=after.counted).token
-        message = f"the effective token stays {after.token} ms: token is set along, or it would be {alone} ms"
+        message = (
+            f"the token setting is adjusted to keep the effective token timeout at {after.token} ms "
+            f"instead of {alone} ms"
+        )
         yield TOKEN_SET_ALONG.finding(new.cluster_name, message, lines)
 
 
 def _token_sum(conf: CorosyncConf, counted: int) -> str:
     token = whole(conf.section("totem"), "token") or DEFAULTS["token"]
-    return f"token {token} ms, and {growth(conf, counted)} ms for {counted} nodes with link 0"
+    return f"token {token} ms + {growth(conf, counted)} ms for {counted} nodes on link 0"

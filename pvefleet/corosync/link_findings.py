@@ -13,6 +13,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.status import LinkRow, LinkState
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.corosync.corosync_change import version_findings
 from pvefleet.corosync.corosync_edit import unreadable
 from pvefleet.corosync.link_edit import LINKS, Addresses, link_addresses, link_numbers
@@ -72,9 +73,9 @@ def add_findings(conf: CorosyncConf, number: int, addresses: Addresses, world: L
     """Yield what speaks against adding a link."""
     yield from _always(conf, world)
     if number not in LINKS:
-        yield NO_SUCH_LINK.finding(f"link{number}", f"a link has a number from 0 to 7, not {number}")
+        yield NO_SUCH_LINK.finding(f"link{number}", f"invalid corosync link number {number}: expected 0 to 7")
     elif number in link_numbers(conf):
-        yield NO_SUCH_LINK.finding(f"link{number}", f"there is a link {number} already")
+        yield NO_SUCH_LINK.finding(f"link{number}", f"corosync link {number} already exists")
     yield from _addresses(conf, number, addresses, world, replaced={})
     yield from _unconnected(conf, world)
 
@@ -83,12 +84,12 @@ def remove_findings(conf: CorosyncConf, number: int, world: LinkWorld) -> Iterat
     """Yield what speaks against removing a link."""
     yield from _always(conf, world)
     if number not in link_numbers(conf):
-        yield NO_SUCH_LINK.finding(f"link{number}", f"there is no link {number}")
+        yield NO_SUCH_LINK.finding(f"link{number}", f"corosync link {number} does not exist")
         return
     if number == 0 and conf.qdevice is not None:
-        yield QDEVICE_NEEDS_LINK_0.finding("link0", "the cluster has a QDevice, which needs ring0_addr")
+        yield QDEVICE_NEEDS_LINK_0.finding("link0", "cannot remove link 0: the cluster's QDevice needs ring0_addr")
     elif number == 0:
-        yield LINK_0_GONE.finding("link0", "no node would have a ring0_addr")
+        yield LINK_0_GONE.finding("link0", "after link 0 is removed, no node has a ring0_addr in corosync.conf")
     yield from _unconnected(conf, world, without=number)
 
 
@@ -103,18 +104,21 @@ def change_findings(
     """Yield what speaks against giving a link other addresses; arguments as for :func:`link_edit.change_link`."""
     yield from _always(conf, world)
     if number not in link_numbers(conf):
-        yield NO_SUCH_LINK.finding(f"link{number}", f"there is no link {number}")
+        yield NO_SUCH_LINK.finding(f"link{number}", f"corosync link {number} does not exist")
         return
     if number == 0 and conf.qdevice is not None:
         # Between the two reloads no node has a ring0_addr.
-        yield QDEVICE_NEEDS_LINK_0.finding("link0", "the cluster has a QDevice, which needs ring0_addr all the time")
+        message = "cannot change link 0: the change temporarily removes ring0_addr, which the QDevice needs"
+        yield QDEVICE_NEEDS_LINK_0.finding("link0", message)
     old = link_addresses(conf, number)
     new = {**old, **addresses}
     yield from _addresses(conf, number, new, world, replaced=old)
     if aside is not None:
         yield from add_findings(conf, aside[0], aside[1], world)
         for address in sorted(set(new.values()) & set(aside[1].values())):
-            yield ADDRESS_USED_TWICE.finding(address, f"{address} would be on link {number} and on link {aside[0]}")
+            yield ADDRESS_USED_TWICE.finding(
+                address, f"{address} would be used on both link {number} and link {aside[0]}"
+            )
     else:
         yield from _unconnected(conf, world, without=number)
 
@@ -124,10 +128,10 @@ def _unconnected(conf: CorosyncConf, world: LinkWorld, *, without: int | None = 
     staying = [link for link in link_numbers(conf) if link != without]
     names = [world.names.get(name, name) for name in (node.name or str(node.nodeid) for node in conf.nodes)]
     up = {(row.source, row.target, row.link) for row in world.links if row.state is LinkState.CONNECTED}
-    which = ", ".join(f"link {link}" for link in staying) or "no link"
+    which = ", ".join(f"link {link}" for link in staying) or "none"
     for one, other in combinations(names, 2):
         if not any((one, other, link) in up and (other, one, link) in up for link in staying):
-            message = f"{one} and {other} are not connected by what stays: {which}"
+            message = f"no remaining corosync link is connected between {one} and {other} (remaining: {which})"
             yield NODE_WOULD_LOSE_ALL_LINKS.finding(f"{one}-{other}", message)
 
 
@@ -144,21 +148,22 @@ def _addresses(
     foreign = [name for name in addresses if name not in names]
     if missing:
         yield ADDRESSES_DO_NOT_FIT_NODES.finding(
-            f"link{number}", f"no address on link {number} for {', '.join(missing)}"
+            f"link{number}", f"no address on corosync link {number} was given for {', '.join(missing)}"
         )
     if foreign:
-        yield ADDRESSES_DO_NOT_FIT_NODES.finding(f"link{number}", f"not a node of the cluster: {', '.join(foreign)}")
+        message = f"link addresses were given for nodes that are not in the cluster: {', '.join(foreign)}"
+        yield ADDRESSES_DO_NOT_FIT_NODES.finding(f"link{number}", message)
     parsed: dict[str, _IP] = {}
     for name, text in addresses.items():
         address = _usable(text)
         if address is None:
-            yield NOT_A_LINK_ADDRESS.finding(name, f"{text!r} cannot be an address of a link on {name}")
+            yield NOT_A_LINK_ADDRESS.finding(name, f"{text!r} is not a valid corosync link address for {name}")
         else:
             parsed[name] = address
     if len({address.version for address in parsed.values()}) > 1:
         evidence = [f"{name} {address}" for name, address in parsed.items()]
         yield MIXED_ADDRESS_FAMILIES.finding(
-            f"link{number}", f"link {number} would have IPv4 and IPv6 addresses", evidence
+            f"link{number}", f"corosync link {number} would mix IPv4 and IPv6 addresses", evidence
         )
     yield from _unique(conf, number, parsed)
     yield from _real(parsed, world, replaced)
@@ -184,19 +189,20 @@ def _unique(conf: CorosyncConf, number: int, parsed: Mapping[str, _IP]) -> Itera
                 owners.setdefault(str(known), []).append(f"{node.name or node.nodeid}, link {link}")
     for address_text, where in owners.items():
         if len(where) > 1:
-            yield ADDRESS_USED_TWICE.finding(address_text, f"{address_text} would be used {len(where)} times", where)
+            message = f"address {address_text} would be used {len(where)} times in corosync.conf"
+            yield ADDRESS_USED_TWICE.finding(address_text, message, where)
 
 
 def _real(parsed: Mapping[str, _IP], world: LinkWorld, replaced: Addresses) -> Iterator[Finding]:
     """Judge the addresses by what the nodes say; those that stay as they are work or do not work already."""
     for name, address in parsed.items():
         if name not in world.configured:
-            yield ADDRESS_NOT_ON_NODE.finding(name, f"it was not seen which addresses {name} has")
+            yield ADDRESS_NOT_ON_NODE.finding(name, f"the IP addresses of {name} could not be read")
         elif address not in {_usable(text) for text in world.configured[name]}:
             yield ADDRESS_NOT_ON_NODE.finding(
                 name,
-                f"{name} has no interface with the address {address}",
-                [f"it has {', '.join(sorted(world.configured[name])) or 'none'}"],
+                f"address {address} is not configured on any interface of {name}",
+                [f"configured addresses: {', '.join(sorted(world.configured[name])) or 'none'}"],
             )
     answered = {(name, _usable(text)) for name, text in world.answered}
     same = {name for name, text in replaced.items() if name in parsed and _usable(text) == parsed[name]}
@@ -204,7 +210,7 @@ def _real(parsed: Mapping[str, _IP], world: LinkWorld, replaced: Addresses) -> I
         for target, address in parsed.items():
             if source == target or {source, target} <= same or (source, address) in answered:
                 continue
-            message = f"{source} does not reach {address} of {target}"
+            message = f"{source} cannot ping {target} at {address}"
             yield ADDRESS_SILENT.finding(f"{source}-{target}", message, node=source, address=str(address))
 
 
@@ -214,9 +220,9 @@ def parse_addresses(texts: Iterable[str]) -> dict[str, str]:
     for text in texts:
         name, equals, address = (part.strip() for part in text.partition("="))
         if not equals or not name or not address:
-            raise UsageError(f"--address takes NODE=IP, not {text!r}", hint="--address pve01=10.78.0.1")
+            raise UsageError(f"invalid --address {text!r}: expected NODE=IP", hint="example: --address pve01=10.78.0.1")
         if name in found:
-            raise UsageError(f"--address names {name} twice")
+            raise UsageError(f"--address is given more than once for {name}")
         found[name] = address
     return found
 
@@ -224,5 +230,6 @@ def parse_addresses(texts: Iterable[str]) -> dict[str, str]:
 def parse_link(text: str) -> int:
     """Return the number that ``--link`` names."""
     if not text.isdecimal():
-        raise UsageError(f"--link takes a number from 0 to 7, not {text!r}", hint="fab cluster.links shows them")
+        hint = f"list the links: {PROGRAM} cluster.links"
+        raise UsageError(f"invalid --link {text!r}: expected a number from 0 to 7", hint=hint)
     return int(text)

@@ -53,9 +53,9 @@ def by_cluster_name(fleet: Fleet, addresses: Mapping[str, str]) -> dict[str, str
     keys = {name: key_of(name, fleet.entries) for name in addresses}
     unknown = [name for name, key in keys.items() if key not in names]
     if unknown:
-        raise UsageError(f"{unknown[0]} is not a node of {fleet.cluster}", hint=hint_at(unknown[0], names))
+        raise UsageError(f"{unknown[0]} is not a node of cluster {fleet.cluster}", hint=hint_at(unknown[0], names))
     if len(set(keys.values())) < len(keys):
-        raise UsageError(f"one node is named twice: {', '.join(keys)}")
+        raise UsageError(f"more than one address is given for the same node: {', '.join(keys)}")
     return {names[keys[name]]: address for name, address in addresses.items()}
 
 
@@ -95,9 +95,10 @@ def change_link(
     number = parse_link(link)
     wanted = by_cluster_name(fleet, parse_addresses(addresses))
     if not wanted:
-        raise UsageError("which addresses?", hint="--address pve01=10.78.0.1 --address pve02=10.78.0.2")
+        hint = "example: --address pve01=10.78.0.1 --address pve02=10.78.0.2"
+        raise UsageError("cluster.change-link needs at least one new address", hint=hint)
     if over_addresses and not over:
-        raise UsageError("--over-address is about the link that --over names", hint="--over 1 --over-address NODE=IP")
+        raise UsageError("--over-address requires --over", hint="example: --over 1 --over-address NODE=IP")
     further = parse_link(over) if over else None
     theirs = by_cluster_name(fleet, parse_addresses(over_addresses))
     usual = {} if further is None else from_inventory(fleet, further)

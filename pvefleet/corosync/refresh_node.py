@@ -18,6 +18,7 @@ from pvefleet.cluster.totem import Timers
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.corosync import corosync_change
 from pvefleet.corosync.write_corosync_conf import digest
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
@@ -32,7 +33,7 @@ from pvefleet.findings.changes import (
 
 _LOOK = 5.0
 _HOLD = 3.0
-_NO_SOURCE = "no other node is quorate with one configuration in its files and running"
+_NO_SOURCE = "no reference corosync.conf is available: the other nodes are not quorate, or their configurations differ"
 _STEP_READS = frozenset({Section.COROSYNC, Section.FALLBACK})
 
 _PUT = """\
@@ -70,7 +71,7 @@ def others_hold(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
     found = conf_of_others(facts, node=node)
     if found is None:
         return unmet(_NO_SOURCE)
-    return MET if found.digest == digest else unmet("the cluster's configuration has changed")
+    return MET if found.digest == digest else unmet("the cluster's corosync.conf has changed since the plan was made")
 
 
 def has_file(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
@@ -78,8 +79,10 @@ def has_file(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
     seen = _node(facts, node)
     copy = seen.conf_running_file.value if seen else None
     if copy is None:
-        return unmet(f"/etc/corosync/corosync.conf on {node} was not read")
-    return MET if copy.digest == digest else unmet(f"{node} has version {copy.conf.config_version}")
+        return unmet(f"/etc/corosync/corosync.conf on {node} could not be read")
+    if copy.digest != digest:
+        return unmet(f"corosync.conf on {node} (version {copy.conf.config_version}) differs from the cluster's")
+    return MET
 
 
 def back(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
@@ -89,16 +92,16 @@ def back(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
         return file
     seen = _node(facts, node)
     if seen is None or seen.quorum.value is None or seen.cmap.value is None or seen.conf_running_file.value is None:
-        return unmet(f"corosync on {node} does not run")
+        return unmet(f"corosync is not running on {node}")
     if seen.cmap.value.int("totem.config_version") != seen.conf_running_file.value.conf.config_version:
-        return unmet(f"corosync on {node} runs another version than its file has")
+        return unmet(f"corosync on {node} is running a different config version than its corosync.conf")
     if not seen.quorum.value.quorate:
-        return unmet(f"{node} has no quorum")
+        return unmet(f"{node} is not quorate")
     mine = seen.quorum.value.nodeid
     for one in facts.seen:
         view = one.quorum.value
         if view is not None and view.quorate and mine not in {member.nodeid for member in view.members}:
-            return unmet(f"{one.name} does not see {node} as a member")
+            return unmet(f"{node} is not in the corosync membership of {one.name}")
     return MET
 
 
@@ -138,12 +141,12 @@ class RefreshNode(Procedure[Premise]):
     @property
     def idle(self) -> str:
         """Why nothing has to be done, where there is no step."""
-        return f"{self.node} is a member, with the cluster's configuration"
+        return f"{self.node} is already a member and has the cluster's corosync.conf"
 
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab cluster.status"
+        return f"{PROGRAM} cluster.status"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what speaks against it: above all that the node was removed."""
@@ -160,20 +163,23 @@ class RefreshNode(Procedure[Premise]):
         theirs = {name: key for name, key in keys.items() if name != node}
         if keys.get(node) not in theirs.values():
             evidence = [f"{name} {key[:12]}…" for name, key in keys.items()]
-            how = "is not the others'" if node in keys else "was not read"
-            message = f"the authkey of {node} {how}"
+            how = "differs from the other nodes" if node in keys else "could not be read"
+            message = f"the corosync authkey of {node} {how}"
             yield NODE_WITHOUT_AUTHKEY.finding(node, message, evidence, member=next(iter(theirs), "MEMBER"))
         if back(facts, node=node, digest=others.digest).met:
-            yield NODE_UP_TO_DATE.finding(node, f"{node} is a member with version {others.conf.config_version}")
+            message = (
+                f"{node} is already a member with the current corosync.conf (version {others.conf.config_version})"
+            )
+            yield NODE_UP_TO_DATE.finding(node, message)
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return the others' configuration."""
         found, timers = conf_of_others(facts, node=self.node), cluster_timers(facts)
         if found is None or timers is None:
-            raise Refused("the other nodes do not give one configuration, and the timers they run with")
+            raise Refused("could not read a consistent corosync.conf and the running timers from the other nodes")
         text = serialise(found.conf)
         if digest(text) != found.digest:
-            raise Refused("the cluster's corosync.conf would not be written byte for byte as it is")
+            raise Refused("cannot copy the cluster's corosync.conf: the file cannot be reproduced byte for byte")
         well = back(facts, node=self.node, digest=found.digest).met
         well = well and cluster_health.pmxcfs_writable(facts, node=self.node).met
         return Premise(text, found.conf.config_version, timers, well)
@@ -190,7 +196,7 @@ class RefreshNode(Procedure[Premise]):
             ("/bin/sh", "-c", _PUT, "pvefleet-refresh"),
             20.0,
             premise.text.encode(),
-            f"write /etc/corosync/corosync.conf (version {premise.version}), once corosync -t takes it",
+            f"validate with corosync -t, then write /etc/corosync/corosync.conf (version {premise.version})",
         )
         yield Lane(
             (

@@ -45,7 +45,7 @@ def restart_findings(facts: ClusterFacts, nodes: Sequence[str], *, disarming: bo
                 yield RESTART_UNDER_WATCHDOG.finding(name, message, nodes=",".join(nodes))
     if two_alone(facts):
         subject = facts.cluster or "cluster"
-        yield RESTART_COSTS_QUORUM.finding(subject, "each restart costs quorum for as long as it takes")
+        yield RESTART_COSTS_QUORUM.finding(subject, "the two-node cluster loses quorum during each corosync restart")
     for name, why in migrating(facts):
         yield GUEST_MIGRATING.finding(name, why)
 
@@ -59,13 +59,14 @@ def migrating(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
     for node in facts.seen:
         seen = node.ha.moving if node.ha else None
         if seen is None or (seen.problem and seen.kind is not ProblemKind.ABSENT):
-            yield node.name, f"it was not seen whether guests are being migrated from {node.name}"
+            yield node.name, f"could not determine whether guests are being migrated from {node.name}"
             continue
         # What a power cut has ended stays in the list until the next task begins.
         booted = node.ha.clock - node.machine.value.uptime if node.ha and node.machine.value else 0.0
         guests = [str(one.vmid) for one in seen.value or () if one.since >= booted]
         if guests:
-            yield node.name, f"guest {', '.join(guests)} is being migrated from {node.name}"
+            subject = f"guest {guests[0]} is" if len(guests) == 1 else f"guests {', '.join(guests)} are"
+            yield node.name, f"{subject} being migrated from {node.name}"
 
 
 def guests_stay(facts: ClusterFacts, *, accepted: Sequence[str]) -> Verdict:
@@ -99,7 +100,7 @@ def watchdog_lets(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) ->
     if f"{RESTART_UNDER_WATCHDOG}:{node}" not in accepted:
         return unmet(cluster_health.watchdog_said(facts, node))
     if cluster_health.link_count(facts) < _SAFE_LINKS:
-        return unmet(f"{cluster_health.watchdog_said(facts, node)}, and there is only one link")
+        return unmet(f"{cluster_health.watchdog_said(facts, node)}, and the cluster has only one corosync link")
     return cluster_health.links_whole(facts)
 
 
@@ -158,7 +159,7 @@ class RestartCorosync(Procedure[Premise]):
             raise Refused(read.why)
         timers = cluster_timers(facts)
         if timers is None:
-            raise Refused("no node says with which timers corosync runs")
+            raise Refused("the running corosync timers could not be read from any node")
         order = votes.least_risk_first(facts, self.nodes)
         started = {}
         for name in order:

@@ -18,10 +18,11 @@ from pvefleet.cluster.timers import links_follow
 from pvefleet.cluster.totem import Applies
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.corosync import corosync_change
 from pvefleet.corosync import write_corosync_conf as writing
 from pvefleet.corosync.corosync_edit import next_version
-from pvefleet.corosync.totem import TotemPlan, links_follow_late, plan_totem
+from pvefleet.corosync.totem import UNCHANGED, TotemPlan, links_follow_late, plan_totem
 from pvefleet.corosync.totem_keys import lookup, parse_settings
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Remedy, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -61,9 +62,9 @@ class SetTotem(Procedure[writing.Premise]):
         """Return the new content."""
         found = self._plan(facts)
         if found is None:
-            raise Refused("no node gave its corosync.conf")
+            raise Refused("corosync.conf could not be read from any node")
         if found.edit is None:
-            raise NothingToDo("every setting has this value")
+            raise NothingToDo(UNCHANGED)
         return writing.premise(facts, (found.edit,))
 
     def lanes(self, premise: writing.Premise) -> Iterator[Lane]:
@@ -80,7 +81,7 @@ class SetTotem(Procedure[writing.Premise]):
     @property
     def next_command(self) -> str:
         """Return the restart that a setting waits for."""
-        return "fab cluster.restart-corosync" if self._waiting else ""
+        return f"{PROGRAM} cluster.restart-corosync" if self._waiting else ""
 
     @property
     def afterwards(self) -> tuple[str, ...]:
@@ -88,14 +89,14 @@ class SetTotem(Procedure[writing.Premise]):
         waiting = self._waiting
         if not waiting:
             return ()
-        return (f"{', '.join(waiting)} takes effect once corosync is restarted, node by node",)
+        return (f"Restart corosync on one node at a time to apply {', '.join(waiting)}.",)
 
     @property
     def after_undo(self) -> tuple[str, ...]:
         """Return what is to be done once it is taken back: a reload, where link timers follow one reload late."""
         if not {one.partition("=")[0].strip() for one in self.settings} & _TOKEN:
             return ()
-        return ("link timers follow the old token after one more reload; on any node: corosync-cfgtool -R",)
+        return ("To adjust the link timers to the restored token timeout, reload on any node: corosync-cfgtool -R",)
 
     @property
     def _waiting(self) -> list[str]:
@@ -128,7 +129,7 @@ def _reload(premise: writing.Premise, version: int) -> Step:
     reload = (writing.reload_command(premise.editor),)
     return Step(
         id=f"reload/{version}",
-        title="reload corosync once more, so that link timers follow the new token",
+        title="reload corosync again to adjust the link timers to the new token timeout",
         reads=frozenset({Section.COROSYNC, Section.SETTINGS, Section.HA}),
         gate=gate,
         patience=timers.link_return,

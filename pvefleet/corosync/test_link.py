@@ -73,22 +73,22 @@ def down_at(facts: ClusterFacts, *, link: int, node: str) -> Verdict:
             continue
         wanted = LinkState.DOWN if node in (row.source, row.target) else LinkState.CONNECTED
         if row.state is not wanted:
-            return unmet(f"link {link} from {row.source} to {row.target} is {row.state}")
+            return unmet(f"link {link} from {row.source} to {row.target} is {row.state}, expected {wanted}")
     return MET
 
 
 def dropping(facts: ClusterFacts, *, node: str) -> Verdict:
     """Does the table that drops the packets stand on the node?"""
     found = corosync_change.fallbacks(facts).get(node)
-    return MET if found is not None and found.drops else unmet(f"{node} does not drop the link's packets")
+    return MET if found is not None and found.drops else unmet(f"the link test's nftables rule is not active on {node}")
 
 
 def lets_through(facts: ClusterFacts, *, node: str) -> Verdict:
     """Is the table that drops the packets gone from the node, by its own word?"""
     found = corosync_change.fallbacks(facts).get(node)
     if found is None:
-        return unmet(f"{node} did not say that it drops no packets")
-    return unmet(f"{node} still drops the link's packets") if found.drops else MET
+        return unmet(f"could not confirm that the link test's nftables rule was removed from {node}")
+    return unmet(f"the link test's nftables rule is still dropping packets on {node}") if found.drops else MET
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,18 +117,18 @@ class TestLink(Procedure[Premise]):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"cut link {self.link} on {self.node} for a moment"
+        return f"test failover by briefly blocking corosync link {self.link} on {self.node}"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what speaks against it; UsageError where there is no such node."""
         if self.node not in {one.name for one in facts.nodes}:
             raise UsageError(
-                f"{self.node} is not in the cluster" if self.node else "no node is named",
-                hint="--node names the one to cut",
+                f"{self.node} is not in the cluster" if self.node else "no node was given for the link test",
+                hint="pass --node with the cluster node on which to block the link",
             )
         record = conf_of_record(facts)
         if record is not None and self.link not in link_numbers(record.conf):
-            yield NO_SUCH_LINK.finding(f"link{self.link}", f"there is no link {self.link}")
+            yield NO_SUCH_LINK.finding(f"link{self.link}", f"corosync link {self.link} does not exist")
         others = others_up(facts, link=self.link)
         if not others.met:
             yield NO_OTHER_LINK.finding(f"link{self.link}", others.why)
@@ -142,7 +142,7 @@ class TestLink(Procedure[Premise]):
         """Return the timers and the link's port."""
         timers, record = cluster_timers(facts), conf_of_record(facts)
         if timers is None or record is None:
-            raise Refused("no node says with which configuration and timers corosync runs")
+            raise Refused("corosync.conf or the running corosync timers could not be read from any node")
         disarms = votes.least_risk_first(facts, ())[-1] if self.disarm_ha and disarmed_ha.needed(facts) else ""
         return Premise(timers, link_port(record.conf, self.link), disarms)
 
@@ -156,7 +156,7 @@ class TestLink(Procedure[Premise]):
             node,
             ("/bin/sh", "-c", _DROP, "pvefleet-test-link", port, str(seconds)),
             15.0,
-            note=f"drop UDP {port} both ways, by an nft table that a timer removes after {seconds} s",
+            note=f"drop UDP port {port} in both directions with an nftables table that expires after {seconds} s",
         )
         back = Command(
             node, ("/bin/sh", "-c", _RESTORE, "pvefleet-test-link"), 15.0, note=f"nft delete table inet {_TABLE}"
@@ -165,7 +165,7 @@ class TestLink(Procedure[Premise]):
         steps = (
             Step(
                 id=f"drop/{node}",
-                title=f"cut link {link} on {node}, and see another link take over",
+                title=f"block corosync link {link} on {node} and verify that another link takes over",
                 reads=self.reads,
                 gate=(
                     cluster_health.members_whole,
@@ -189,7 +189,7 @@ class TestLink(Procedure[Premise]):
             ),
             Step(
                 id=restore,
-                title=f"open link {link} on {node} again",
+                title=f"unblock corosync link {link} on {node}",
                 reads=self.reads,
                 gate=(cluster_health.everyone_read,),
                 act=(back,),

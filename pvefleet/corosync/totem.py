@@ -45,6 +45,7 @@ RECOVERY_LIMIT_MS = 30_000
 _SHORTEST_MS, _SHORTEST_HOLD_MS = 30, 14
 SHORT_TOKEN_MS = 1000
 _CONSENSUS_TENTHS = 12
+UNCHANGED = "all requested corosync settings already have these values"
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +86,7 @@ def plan_totem(
     absent: list[Finding] = []
     for one in settings:
         if one.link is not None and one.link not in links:
-            message = f"the cluster has no link {one.link}, only {', '.join(map(str, sorted(links)))}"
+            message = f"corosync link {one.link} does not exist (existing links: {', '.join(map(str, sorted(links)))})"
             absent.append(NO_SUCH_LINK.finding(f"link{one.link}", message))
             continue
         section = _section_of(changed, one)
@@ -94,7 +95,7 @@ def plan_totem(
             changed = _with(changed, section, one)
             changes.append(SettingChange(one.name, old, one.value, one.key.applies, one.key.unit))
     if not changes:
-        nothing = [] if absent else [TOTEM_UNCHANGED.finding(subject, "every setting has this value already")]
+        nothing = [] if absent else [TOTEM_UNCHANGED.finding(subject, UNCHANGED)]
         return TotemPlan(conf, (*absent, *nothing), (), None, before, before)
     new = settled(with_version(changed, conf.config_version + 1 if version is None else version))
     after = _timers(new, node_count)
@@ -161,48 +162,57 @@ def timer_findings(
     now, larger = configured(conf, node_count), configured(conf, node_count + 1)
     consensus = whole(conf.section("totem"), "consensus")
     if now.consensus * 10 < now.token * _CONSENSUS_TENTHS:
-        message = f"consensus {now.consensus} ms is less than 1.2 times the effective token of {now.token} ms"
+        message = (
+            f"the consensus timeout ({now.consensus} ms) is less than 1.2 times "
+            f"the effective token timeout ({now.token} ms)"
+        )
         yield CONSENSUS_TOO_SHORT.finding(subject, message, [_sum(conf, now)])
     elif one_more and larger.consensus * 10 < larger.token * _CONSENSUS_TENTHS:
-        message = f"with one node more, consensus {larger.consensus} ms is less than 1.2 times the token"
+        message = (
+            f"with one more node, the consensus timeout ({larger.consensus} ms) "
+            "would be less than 1.2 times the token timeout"
+        )
         yield CONSENSUS_TOO_SHORT_FOR_MORE.finding(subject, message, [_sum(conf, larger)])
     elif consensus:
         yield CONSENSUS_SET_BY_HAND.finding(
-            subject, f"consensus is set to {consensus} ms and does not follow the token"
+            subject, f"the consensus timeout is fixed at {consensus} ms and does not follow the token timeout"
         )
     worst = now.token + now.consensus
     if ha_managed and worst >= RECOVERY_LIMIT_MS:
-        message = f"token {now.token} ms and consensus {now.consensus} ms add up to {worst / 1000:g} s, with HA in use"
+        message = (
+            f"the token ({now.token} ms) and consensus ({now.consensus} ms) timeouts add up to {worst / 1000:g} s, "
+            "which is too long for HA"
+        )
         yield LOSS_TOO_SLOW_FOR_HA.finding(subject, message, [_sum(conf, now)])
     refused = tuple(_refused(now))
     if refused:
-        yield TIMERS_REFUSED.finding(subject, "corosync would refuse these timers", refused)
+        yield TIMERS_REFUSED.finding(subject, "corosync would reject these timer values", refused)
     elif now.token < SHORT_TOKEN_MS:
-        yield TOKEN_VERY_SHORT.finding(subject, f"the effective token is {now.token} ms only")
+        yield TOKEN_VERY_SHORT.finding(subject, f"the effective corosync token timeout is only {now.token} ms")
     late = [link for link in now.links if _too_late(link, now)]
     if late:
         evidence = [
-            f"link {link.link}: down after {link.ping_timeout} ms, pinged every {link.ping_interval} ms"
+            f"link {link.link}: ping timeout {link.ping_timeout} ms, ping interval {link.ping_interval} ms"
             for link in late
         ]
-        message = f"the token of {now.token} ms does not outlast the loss of a link"
+        message = f"the token timeout ({now.token} ms) would expire before corosync detects a failed link"
         yield LINK_LOSS_SHOWS_LATE.finding(subject, message, evidence, link=late[0].link)
 
 
 def _refused(now: TotemTimers) -> Iterator[str]:
     if now.token_retransmit < _SHORTEST_MS:
-        yield f"token_retransmit comes to {now.token_retransmit} ms; corosync wants at least {_SHORTEST_MS}"
+        yield f"token_retransmit is {now.token_retransmit} ms; corosync requires at least {_SHORTEST_MS} ms"
     if now.hold < _SHORTEST_HOLD_MS:
-        yield f"hold comes to {now.hold} ms; corosync wants at least {_SHORTEST_HOLD_MS}"
+        yield f"hold is {now.hold} ms; corosync requires at least {_SHORTEST_HOLD_MS} ms"
     if now.consensus < now.join:
-        yield f"consensus of {now.consensus} ms is less than join of {now.join} ms"
+        yield f"the consensus timeout ({now.consensus} ms) is less than the join timeout ({now.join} ms)"
 
 
 def _sum(conf: CorosyncConf, now: TotemTimers) -> str:
     totem = conf.section("totem")
     token = totem.get("token") or "3000 (default)"
     coefficient = totem.get("token_coefficient") or "650 (default)"
-    return f"token {token} ms and {max(0, now.counted - 2)} times token_coefficient {coefficient} ms: {now.token} ms"
+    return f"token {token} ms + {max(0, now.counted - 2)} x token_coefficient {coefficient} ms = {now.token} ms"
 
 
 def _late(
@@ -224,23 +234,31 @@ def _effects(
     subject = conf.cluster_name
     waiting = [one.key for one in changes if one.applies is Applies.RESTART]
     if waiting:
-        message = f"{', '.join(waiting)} will wait for a restart of corosync on every node"
+        message = f"the change to {', '.join(waiting)} takes effect only after corosync is restarted on every node"
         yield TOTEM_WAITS_FOR_RESTART.finding(subject, message)
     if IDLE in {one.key for one in changes}:
-        yield TOTEM_WITHOUT_EFFECT.finding(subject, f"{IDLE} does nothing: the links run on knet")
+        yield TOTEM_WITHOUT_EFFECT.finding(
+            subject, f"the corosync setting {IDLE} has no effect with the knet transport"
+        )
     slow = [old for old, _ in late if after and _too_late(old, after)]
     if slow and after:
-        message = f"until the reload after this one, the token of {after.token} ms does not outlast the loss of a link"
-        evidence = [f"link {old.link}: down after {old.ping_timeout} ms" for old in slow]
-        fix = "Accept it for {subject}: the next reload takes the ping times along. What runs now: fab cluster.corosync"
+        message = (
+            f"until the second reload, the token timeout ({after.token} ms) "
+            "would expire before corosync detects a failed link"
+        )
+        evidence = [f"link {old.link}: ping timeout {old.ping_timeout} ms" for old in slow]
+        fix = (
+            "Accept this finding for {subject}; the second reload updates the knet ping timers. "
+            "Show the running values: `pvefleet cluster.corosync`"
+        )
         yield LINK_LOSS_SHOWS_LATE.finding(subject, message, evidence, fix=fix)
     if late:
         lines = [
-            f"link {old.link}: down after {old.ping_timeout} ms, and after {new.ping_timeout} ms later"
+            f"link {old.link}: ping timeout {old.ping_timeout} ms, then {new.ping_timeout} ms after the second reload"
             for old, new in late
         ]
         yield LINK_TIMERS_LATE.finding(
-            subject, "link timers will follow the token with the reload after this one", lines
+            subject, "the link timers are adjusted to the new token timeout only by a second corosync reload", lines
         )
 
 

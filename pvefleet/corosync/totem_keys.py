@@ -22,8 +22,8 @@ _LINKS = 8
 IDLE = "downcheck"
 """The setting that only corosync's older transports look at: Proxmox VE runs on knet."""
 _CRYPTO = (
-    "since corosync 3.1 a reload changes it on all nodes, and cuts off whoever misses it: with every node online, edit "
-    "/etc/pve/corosync.conf by hand"
+    "since corosync 3.1, a reload applies this setting on all nodes and isolates any node that misses the reload. "
+    "Edit /etc/pve/corosync.conf manually while all nodes are online"
 )
 _INTERFACE = re.compile(r"interface\.([^.]*)\.(.+)")
 _WHOLE = re.compile(r"[0-9]{1,10}")
@@ -54,47 +54,47 @@ def _ms(name: str, meaning: str, lowest: int = _SHORTEST_MS, *, applies: Applies
 
 
 _TOTEM = (
-    _ms("token", "how long the ring waits for the token, before the coefficient", 100),
-    TotemKey("token_coefficient", "what each node beyond the second adds to the token", 0, 10_000, "ms"),
-    TotemKey("token_warning", "at which share of the token timeout a late token is logged", 0, 100, "%"),
-    _ms("token_retransmit", "when a token that was not answered is sent again"),
-    TotemKey("token_retransmits_before_loss_const", "how often the token is sent again before it is lost", 1, 100),
-    _ms("hold", "how long a node may hold the token of an idle ring", 14),
-    _ms("join", "how long a node waits for join messages"),
-    TotemKey("send_join", "spreads the join messages of large clusters over so long", 0, _LONGEST_MS, "ms"),
-    _ms("consensus", "how long a new membership may take; best left unset: 1.2 times the token"),
-    _ms("merge", "how often a ring looks for another one"),
-    _ms(IDLE, "how often a network interface that is down is looked at; not with knet"),
-    TotemKey("fail_recv_const", "rotations without the expected message before a new membership", 1, 100_000),
-    TotemKey("seqno_unchanged_const", "rotations without traffic before the token is held", 1, 100_000),
-    TotemKey("miss_count_const", "how often a message is missed before it is sent again", 1, 1000),
+    _ms("token", "the base token timeout, before token_coefficient is added", 100),
+    TotemKey("token_coefficient", "the time added to the token timeout per node beyond the second", 0, 10_000, "ms"),
+    TotemKey("token_warning", "the percentage of the token timeout after which a warning is logged", 0, 100, "%"),
+    _ms("token_retransmit", "the time after which the token is retransmitted"),
+    TotemKey("token_retransmits_before_loss_const", "the number of retransmits before the token is lost", 1, 100),
+    _ms("hold", "the time for which a node may hold the token while the ring is idle", 14),
+    _ms("join", "the time to wait for join messages"),
+    TotemKey("send_join", "the maximum random delay before a join message is sent", 0, _LONGEST_MS, "ms"),
+    _ms("consensus", "the timeout for agreeing on a new membership; the default is 1.2 times the token timeout"),
+    _ms("merge", "the interval between checks for other partitions"),
+    _ms(IDLE, "the interval between checks of a network interface that is down; not used with knet"),
+    TotemKey("fail_recv_const", "the number of token rotations with missing messages before a failure", 1, 100_000),
+    TotemKey("seqno_unchanged_const", "the number of idle token rotations before the token is held", 1, 100_000),
+    TotemKey("miss_count_const", "the number of times a message is missed before it is retransmitted", 1, 1000),
     TotemKey(
         "heartbeat_failures_allowed",
-        "lost heartbeats that are borne; 0 switches heartbeats off",
+        "the number of missed heartbeats that is tolerated; 0 disables heartbeats",
         0,
         100,
         applies=Applies.RESTART,
     ),
-    _ms("max_network_delay", "how long a packet may take, with heartbeats", applies=Applies.RESTART),
-    TotemKey("window_size", "messages in one rotation of the token", 1, 10_000),
-    TotemKey("max_messages", "messages a node may send at one time; at most 256000 / MTU", 1, 170),
-    TotemKey("knet_pmtud_interval", "between two looks at the path's MTU", 1, 3600, "s"),
-    TotemKey("block_unlisted_ips", "packets of addresses that are not listed are dropped", words=("yes", "no")),
-    TotemKey("link_mode", "how links are used", words=("passive", "active", "rr"), applies=Applies.RESTART),
+    _ms("max_network_delay", "the maximum packet delay that heartbeats allow for", applies=Applies.RESTART),
+    TotemKey("window_size", "the maximum number of messages per token rotation", 1, 10_000),
+    TotemKey("max_messages", "the number of messages that a node may send per token; at most 256000 / MTU", 1, 170),
+    TotemKey("knet_pmtud_interval", "the interval between path MTU discovery runs", 1, 3600, "s"),
+    TotemKey("block_unlisted_ips", "the option to drop packets from unlisted addresses", words=("yes", "no")),
+    TotemKey("link_mode", "the link selection mode", words=("passive", "active", "rr"), applies=Applies.RESTART),
     TotemKey(
         "ip_version",
-        "which addresses a name may stand for",
+        "the address family that is used to resolve hostnames",
         words=("ipv4", "ipv6", "ipv4-6", "ipv6-4"),
         applies=Applies.RESTART,
     ),
     TotemKey("netmtu", "the MTU of the network", 576, 65_536, "bytes", applies=Applies.RESTART),
 )
 _INTERFACES = (
-    TotemKey("knet_link_priority", "in passive mode the link with the highest number is used", 0, 255),
-    TotemKey("knet_ping_interval", "between two pings", 10, _LONGEST_MS, "ms"),
-    TotemKey("knet_ping_timeout", "without an answer for so long a link is down", 20, _LONGEST_MS, "ms"),
-    TotemKey("knet_ping_precision", "how many values make the average latency", 1, 100_000),
-    TotemKey("knet_pong_count", "answers in a row until a link is up", 1, 100),
+    TotemKey("knet_link_priority", "the link's priority; passive mode uses the link with the highest value", 0, 255),
+    TotemKey("knet_ping_interval", "the interval between knet pings", 10, _LONGEST_MS, "ms"),
+    TotemKey("knet_ping_timeout", "the time without a reply after which a link is down", 20, _LONGEST_MS, "ms"),
+    TotemKey("knet_ping_precision", "the number of samples in the average latency", 1, 100_000),
+    TotemKey("knet_pong_count", "the number of consecutive replies after which a link is up", 1, 100),
 )
 
 KEYS: Mapping[str, TotemKey] = {one.name: one for one in _TOTEM}
@@ -103,20 +103,23 @@ INTERFACE_KEYS: Mapping[str, TotemKey] = {one.name: one for one in _INTERFACES}
 """Settings of one link: ``interface.N.KEY``."""
 
 ELSEWHERE: Mapping[str, str] = {
-    "version": "it is always 2",
-    "config_version": "every change raises it by itself",
-    "cluster_name": "a running cluster keeps its name: certificates, QDevice and hosts.toml rest on it",
-    "transport": "Proxmox VE runs on knet alone",
+    "version": "the totem version is always 2",
+    "config_version": "the version is increased automatically with every change",
+    "cluster_name": "a cluster cannot be renamed, because certificates, the QDevice and hosts.toml depend on its name",
+    "transport": "Proxmox VE supports only the knet transport",
     "secauth": _CRYPTO,
     "crypto_cipher": _CRYPTO,
     "crypto_hash": _CRYPTO,
     "crypto_model": _CRYPTO,
     "keyfile": _CRYPTO,
-    "nodeid": "a node keeps its id",
-    "interface.N.linknumber": "links are added, removed and changed by cluster.add-link, remove-link, change-link",
-    "interface.N.mcastport": "corosync reads it at its start only, and both ends must agree: remove and add the link",
-    "interface.N.bindnetaddr": "addresses stand in the nodelist: cluster.change-link",
-    "interface.N.knet_transport": "a reload that changes it is refused as a whole: remove and add the link",
+    "nodeid": "the ID of a node is permanent",
+    "interface.N.linknumber": "use cluster.add-link, cluster.remove-link or cluster.change-link",
+    "interface.N.mcastport": (
+        "corosync reads the port only at startup, and all nodes must use the same port. "
+        "Remove the link and add it again"
+    ),
+    "interface.N.bindnetaddr": "link addresses are defined in the nodelist. Use cluster.change-link",
+    "interface.N.knet_transport": "corosync rejects a reload that changes it. Remove the link and add it again",
 }
 """Settings that corosync knows, and why they are not changed here."""
 
@@ -138,15 +141,16 @@ def parse_settings(texts: Iterable[str]) -> tuple[Wanted, ...]:
         name, equals, value = text.partition("=")
         name, value = name.strip(), value.strip()
         if not equals or not name:
-            raise UsageError(f"--set takes key=value, not {text!r}", hint="--set token=5000; --set consensus= unsets")
+            hint = "example: --set token=5000. An empty value removes the setting: --set consensus="
+            raise UsageError(f"invalid --set {text!r}: expected KEY=VALUE", hint=hint)
         if any(one.name == name for one in wanted):
-            raise UsageError(f"--set names {name} twice")
+            raise UsageError(f"--set {name} is given more than once")
         key, link = lookup(name)
         if value:
             _refuse_value(name, key, value)
         wanted.append(Wanted(name, key, link, str(int(value)) if value and not key.words else value or None))
     if not wanted:
-        raise UsageError("nothing to set", hint="--set token=5000")
+        raise UsageError("no corosync setting was given", hint="example: --set token=5000")
     return tuple(wanted)
 
 
@@ -159,7 +163,7 @@ def lookup(name: str) -> tuple[TotemKey, int | None]:
         raise _unknown(name, name, "")
     if not match[1].isdecimal() or int(match[1]) >= _LINKS:
         raise UsageError(
-            f"links have the numbers 0 to {_LINKS - 1}, not {match[1]!r}", hint="interface.1.knet_pong_count"
+            f"invalid link number {match[1]!r}: expected 0 to {_LINKS - 1}", hint="example: interface.1.knet_pong_count"
         )
     if match[2] in INTERFACE_KEYS:
         return INTERFACE_KEYS[match[2]], int(match[1])
@@ -168,25 +172,25 @@ def lookup(name: str) -> tuple[TotemKey, int | None]:
 
 def _unknown(name: str, general: str, link: str) -> UsageError:
     if general in ELSEWHERE:
-        return UsageError(f"{name} is not changed by --set: {ELSEWHERE[general]}")
+        return UsageError(f"cannot change {name} with --set: {ELSEWHERE[general]}")
     if general in INTERFACE_KEYS:
-        return UsageError(f"{name} is a setting of one link", hint=f"interface.0.{name}")
+        return UsageError(f"{name} is a per-link setting and needs a link number", hint=f"example: interface.0.{name}")
     names = [*KEYS, *(f"interface.{link or 'N'}.{one}" for one in INTERFACE_KEYS)]
     near = difflib.get_close_matches(name, names, n=3, cutoff=0.6)
     # corosync itself accepts any key without a word: a misspelt one would look set and do nothing.
-    hint = f"did you mean {' or '.join(near)}?" if near else "docs/corosync.md lists the settings"
-    return UsageError(f"corosync has no setting {name}, or none that is changed here", hint=hint)
+    hint = f"did you mean {' or '.join(near)}?" if near else f"supported settings: {', '.join(names)}"
+    return UsageError(f"unknown or unsupported corosync setting: {name}", hint=hint)
 
 
 def _refuse_value(name: str, key: TotemKey, value: str) -> None:
     if "#" in value:
         raise UsageError(
-            f"{name}: corosync takes '#' and what follows as part of the value, and then does not start",
-            hint="comments stand on lines of their own",
+            f"invalid value for {name}: corosync would read '#' as part of the value and fail to start",
+            hint="remove the comment from the value; in corosync.conf, comments must be on separate lines",
         )
     if key.words:
         fits = value in key.words
     else:
         fits = bool(_WHOLE.fullmatch(value)) and key.lowest <= int(value) <= key.highest
     if not fits:
-        raise UsageError(f"{name} takes {key.takes}, not {value!r}", hint=key.meaning)
+        raise UsageError(f"invalid value {value!r} for {name}: expected {key.takes}", hint=f"{name} is {key.meaning}")

@@ -13,25 +13,25 @@ _Table = tuple[list[Column], list[list[Cell]]]
 _UNKNOWN: Cell = ("?", "unseen")
 _NOTHING: Cell = ("-", "unseen")
 _WAITS = {
-    Waits.COPY: "a copy",
-    Waits.RELOAD: "a reload",
-    Waits.NEXT_RELOAD: "the next reload",
-    Waits.RESTART: "a restart",
-    Waits.REFUSED: "is refused",
+    Waits.COPY: "file sync",
+    Waits.RELOAD: "reload",
+    Waits.NEXT_RELOAD: "next reload",
+    Waits.RESTART: "restart",
+    Waits.REFUSED: "manual fix",
 }
 _RELOAD: dict[Reload, Cell] = {
     Reload.OK: ("ok", "good"),
-    Reload.REFUSED: ("refused", "bad"),
+    Reload.REFUSED: ("rejected", "bad"),
     Reload.NONE: _NOTHING,
     Reload.UNKNOWN: _UNKNOWN,
 }
 _TIMES = (
-    ("a node is lost", "node_loss", "until the others go on without it"),
-    ("a link is lost", "link_loss", "until it shows as down"),
-    ("a link returns", "link_return", "until it shows as connected"),
-    ("a reload", "reload", "until every member runs the new version"),
-    ("a bad reload", "cut_shows", "until a cluster that it has cut shows itself"),
-    ("a restart", "rejoin", "until it is a member with a writable /etc/pve"),
+    ("node failure", "node_loss", "until the other nodes form a new membership"),
+    ("link failure", "link_loss", "until the link is reported as down"),
+    ("link recovery", "link_return", "until the link is reported as connected"),
+    ("config reload", "reload", "until all members run the new version"),
+    ("faulty config", "cut_shows", "until a partition caused by a reload is detected"),
+    ("corosync restart", "rejoin", "until the node is a member with writable /etc/pve"),
 )
 
 
@@ -51,7 +51,7 @@ def _print_head(report: CorosyncReport, console: Console) -> None:
     version = Text("?", "unseen") if report.config_version is None else Text(str(report.config_version))
     running = {row.running_version for row in report.copies if row.running_version is not None}
     if report.config_version is not None and running == {report.config_version}:
-        version.append(" on every node read", "unseen")
+        version.append(" on all responding nodes", "unseen")
     elif running:
         version.append(f", running: {', '.join(map(str, sorted(running)))}", "warn")
     print_heading(report, [("Config version", version)], console)
@@ -74,11 +74,11 @@ def _members(report: CorosyncReport) -> _Table:
 
 def _copies(report: CorosyncReport) -> _Table:
     columns = [
-        Column("COPIES"),
+        Column("CONFIG VERSION"),
         Column("/etc/pve", right=True),
         Column("/etc/corosync", right=True),
-        Column("SAME"),
-        Column("RUNS", right=True),
+        Column("MATCH"),
+        Column("RUNNING", right=True),
         Column("LAST RELOAD"),
         Column("NOTE", gives=1, below=True),
     ]
@@ -106,12 +106,12 @@ def _version(version: int | None, newest: int | None) -> Cell:
 def _drift(report: CorosyncReport) -> _Table:
     read = sum(1 for row in report.copies if row.local_version is not None)
     columns = [
-        Column("DIFFERS"),
+        Column("DIFFERING SETTING"),
         Column("/etc/pve", gives=2, drops=True),
-        Column("FILE"),
-        Column("RUNS"),
-        Column("WAITS FOR"),
-        Column("ON", gives=1, free=True),
+        Column("LOCAL"),
+        Column("RUNNING"),
+        Column("NEEDS"),
+        Column("NODES", gives=1, free=True),
     ]
     rows: list[list[Cell]] = [
         [
@@ -120,7 +120,7 @@ def _drift(report: CorosyncReport) -> _Table:
             row.local or _NOTHING,
             row.running or _NOTHING,
             (_WAITS[row.waits], "unseen" if row.waits is Waits.NEXT_RELOAD else "warn"),
-            "all nodes read" if 1 < read == len(row.nodes) else ", ".join(row.nodes),
+            "all responding" if 1 < read == len(row.nodes) else ", ".join(row.nodes),
         ]
         for row in report.drift
     ]
@@ -130,10 +130,10 @@ def _drift(report: CorosyncReport) -> _Table:
 def _timers(report: CorosyncReport) -> _Table:
     columns = [
         Column("TIMER"),
-        Column("RUNS", right=True),
-        Column("BY FILE", right=True, gives=2, drops=True),
-        Column("FROM", gives=1, free=True),
-        Column("DIFFERS", gives=3, below=True),
+        Column("RUNNING", right=True),
+        Column("CONFIGURED", right=True, gives=2, drops=True),
+        Column("SOURCE", gives=1, free=True),
+        Column("PER NODE", gives=3, below=True),
     ]
     rows: list[list[Cell]] = []
     for row in report.timers:
@@ -156,7 +156,7 @@ def _number(value: int, unit: str) -> str:
 
 
 def _times(report: CorosyncReport) -> _Table:
-    columns = [Column("WHAT TO WAIT FOR"), Column("AT MOST", right=True), Column("", gives=1, free=True)]
+    columns = [Column("EVENT"), Column("MAX TIME", right=True), Column("", gives=1, free=True)]
     rows: list[list[Cell]] = [
         [what, f"{getattr(report.times, name):.1f} s", (meaning, "unseen")]
         for what, name, meaning in _TIMES

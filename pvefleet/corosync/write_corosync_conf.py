@@ -50,7 +50,7 @@ set -u
 umask 077
 record=/etc/pve/corosync.conf
 refuse() {{ echo "$1"; exit {REFUSED}; }}
-{fallback.LOCK}content=$(mktemp) || refuse "no room for a file"
+{fallback.LOCK}content=$(mktemp) || refuse "cannot create a temporary file; check the free disk space"
 trap 'release; rm -f "$content"' EXIT
 trap 'exit 1' HUP INT TERM
 cat >"$content"
@@ -62,20 +62,21 @@ tries={_LOCK_TRIES}
 # An earlier attempt that was killed may have left it.
 until release && take; do
   tries=$((tries - 1))
-  [ "$tries" -gt 0 ] || refuse "somebody else is changing corosync.conf"
+  [ "$tries" -gt 0 ] || refuse "corosync.conf is locked by another process"
   # Proxmox VE's own way to ask whether it is left over.
   timeout 5 touch -d @0 "$lock" 2>/dev/null
   sleep 1
 done
 case " $1 " in
 *" $(timeout 5 sha256sum <"$record" | cut -d ' ' -f 1) "*) ;;
-*) refuse "$record has changed" ;;
+*) refuse "$record has changed since the plan was made" ;;
 esac
 if [ "$2" -gt 0 ]; then
-  systemctl is-active --quiet {UNIT}.timer || refuse "the fallback is not set"
-  [ "$(($(cat {FOLDER}/deadline) - $(date +%s)))" -ge "$2" ] || refuse "the fallback is too near"
+  systemctl is-active --quiet {UNIT}.timer || refuse "the corosync.conf rollback timer is not armed"
+  [ "$(($(cat {FOLDER}/deadline) - $(date +%s)))" -ge "$2" ] ||
+    refuse "the rollback timer would fire before the corosync.conf change can be verified"
 fi
-timeout 5 cp "$content" "$record.new" && timeout 5 cmp -s "$content" "$record.new" || refuse "/etc/pve takes no writes"
+timeout 5 cp "$content" "$record.new" && timeout 5 cmp -s "$content" "$record.new" || refuse "/etc/pve is not writable"
 timeout 30 mv -T "$record.new" "$record"
 """
 
@@ -105,9 +106,9 @@ def premise(facts: ClusterFacts, edits: Sequence[ConfEdit], *, disarms: bool = F
     """Return what the plan rests on; *edits* are written in this order."""
     record, now = conf_of_record(facts), cluster_timers(facts)
     if record is None or now is None:
-        raise Refused("no node gave its corosync.conf and the timers that corosync runs with")
+        raise Refused("corosync.conf or the running corosync timers could not be read from any node")
     if not edits:
-        raise Refused("nothing would be written")
+        raise Refused("the request does not change corosync.conf")
     for edit in edits:
         now = outlasting(now, timers(configured(read(edit.text))))
     # The HA manager's node comes last in that order: it is disturbed least.
@@ -193,7 +194,7 @@ class _Edit:
         left = again + _LOOK + self.proving
         yield self._step(
             "stage",
-            title=f"prepare corosync.conf version {version} on every node: {self.edit.what}",
+            title=f"stage corosync.conf version {version} on all nodes: {self.edit.what}",
             # All that the edit will ask for: a cluster that is not well is refused before anything is put anywhere.
             gate_reads=_ROOM,
             gate=(cluster_health.everyone_read, corosync_change.idle, corosync_change.everyone_has_room, *calm),
@@ -209,7 +210,7 @@ class _Edit:
         )
         yield self._step(
             "arm",
-            title=f"set a timer on every node that takes version {version} back",
+            title=f"arm the rollback timer for corosync.conf version {version} on all nodes",
             gate=(corosync_change.accepted, *calm),
             patience=patience,
             apart=True,
@@ -250,7 +251,7 @@ class _Edit:
         )
         yield self._step(
             "cancel",
-            title=f"cancel the timer on every node that takes version {version} back",
+            title=f"cancel the rollback timer for corosync.conf version {version} on all nodes",
             gate=(
                 cluster_health.members_whole,
                 cluster_health.one_config,
@@ -271,7 +272,7 @@ class _Edit:
         same = (self.base, digest(self.edit.revert), digest(text))
         return self._step(
             "unwrite",
-            title=f"write the old corosync.conf again, as version {version}",
+            title=f"restore the previous corosync.conf as version {version}",
             gate=(cluster_health.everyone_read, corosync_change.everyone_writes, corosync_change.idle),
             act=(self._write(text, version, self.replaceable, 0),),
             done=(partial(corosync_change.written, digests=same),),
@@ -289,7 +290,7 @@ class _Edit:
     def _reload_again(self, version: int, content: str, first: tuple[Command, ...], *gate: Check) -> Remedy:
         """Return the remedy for a node that has missed the reload of *version*, whose SHA-256 is *content*."""
         return Remedy(
-            f"reload corosync again, because a node does not run version {version}",
+            f"reload corosync again, because a node is not running config version {version}",
             gate=(
                 partial(corosync_change.written, digests=(content,)),
                 partial(_reload_was_missed, version=version),
@@ -306,7 +307,7 @@ class _Edit:
     def _write(self, text: str, version: int, replaceable: tuple[str, ...], needed: int) -> Command:
         """Return the command that writes; the fallback must leave so many seconds, 0 where none is set."""
         argv = ("/bin/sh", "-c", _WRITE, "pvefleet-write", " ".join(replaceable), str(needed))
-        note = f"write /etc/pve/corosync.conf.new (version {version}), mv it to corosync.conf, under PVE's own lock"
+        note = f"lock corosync.conf; write /etc/pve/corosync.conf.new (version {version}); mv it to corosync.conf"
         return Command(self.premise.editor, argv, 60.0, text.encode(), note, may_refuse=True)
 
     def _calm(self, links: tuple[int, ...]) -> tuple[Check, ...]:
@@ -336,7 +337,7 @@ def _reload_was_missed(facts: ClusterFacts, *, version: int) -> Verdict:
     """Check that a node is seen to run a configuration older than *version*."""
     running = (node.cmap.value.int("totem.config_version") for node in facts.seen if node.cmap.value)
     missed = any(found is not None and found < version for found in running)
-    return MET if missed else unmet(f"no node is seen to run a version before {version}")
+    return MET if missed else unmet(f"no node reports a corosync config version older than {version}")
 
 
 def _links_of_record(facts: ClusterFacts) -> Verdict:
