@@ -96,7 +96,8 @@ def decide(
             why, risk = "", None
             released[guest.vmid] = sid(guest)
             wanted = replace(wanted, onboot=_wanted_by_ha((ha.resources or {})[sid(guest)]))
-        if why == _RECOVERED and _wanted_by_ha((ha.resources or {})[sid(guest)]):
+        recovered_by_ha = bool(why) and risk is None and ha.resources is not None
+        if recovered_by_ha and _wanted_by_ha((ha.resources or {})[sid(guest)]):
             coming += wanted.memory
         why = untouchable.get(guest.vmid, why)
         if why:

@@ -107,6 +107,8 @@ class _Migrating(Procedure[Premise]):
     status_command: ClassVar[str] = "fab guest.list"
     single: ClassVar[frozenset[str]] = frozenset({WRITES_NOBODY_ELSE_HAS})
     mode: ClassVar[MigrationMode]
+    action: ClassVar[str]
+    """The template of the summary, with ``{guests}`` and ``{to}``."""
     nobody: ClassVar[str] = "every guest that was named is on {to}"
     """Why nobody goes, where nothing keeps anybody."""
 
@@ -114,9 +116,14 @@ class _Migrating(Procedure[Premise]):
     guests: str
     accepted: tuple[str, ...] = ()
 
+    @property
+    def summary(self) -> str:
+        """The summary before the guests are known."""
+        return self.action.format(guests="guests", to=self.to or "other nodes")
+
     def summary_of(self, premise: Premise) -> str:
-        """Return the same with what the plan knows."""
-        return self.summary.replace("guests", named(_meant(premise), "guest"), 1)
+        """Return the summary with the guest's name, or with the number of guests."""
+        return self.action.format(guests=named(_meant(premise), "guest"), to=self.to or "other nodes")
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what keeps single guests, and may be accepted."""
@@ -295,11 +302,7 @@ class Migrate(_Migrating):
     name: ClassVar[str] = "guest.migrate"
     mode: ClassVar[MigrationMode] = MigrationMode.MIGRATE
     nobody: ClassVar[str] = "every guest that was named is there already"
-
-    @property
-    def summary(self) -> str:
-        """What it does."""
-        return f"migrate guests to {self.to or 'other nodes'}"
+    action: ClassVar[str] = "migrate {guests} to {to}"
 
     def _plan(self, facts: ClusterFacts) -> MigrationPlan:
         return migration_plan(facts, self.guests, self.to, self.mode, self.accepted, with_ha=True)
@@ -316,11 +319,7 @@ class Switchover(_Migrating):
     name: ClassVar[str] = "guest.switchover"
     depends_on: ClassVar[tuple[str, ...]] = ("replication.states",)
     mode: ClassVar[MigrationMode] = MigrationMode.SWITCHOVER
-
-    @property
-    def summary(self) -> str:
-        """What it does."""
-        return f"switch guests over to {self.to}"
+    action: ClassVar[str] = "switch {guests} over to {to}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -334,11 +333,7 @@ class Failback(_Migrating):
         "no guest elsewhere waits to come home to {to}: none has a replication job there that a failover has left "
         "off; --guests names others"
     )
-
-    @property
-    def summary(self) -> str:
-        """What it does."""
-        return f"bring guests home to {self.to}"
+    action: ClassVar[str] = "bring {guests} home to {to}"
 
     @property
     def next_command(self) -> str:
