@@ -27,12 +27,12 @@ from pvefleet.guests.selector import EVERYBODY, parse, select
 from pvefleet.guests.target_node import TargetNode, target_node
 
 _LEFT = {
-    "error": "which has given it up (error)",
-    "freeze": "which keeps it frozen until its own node is back",
-    "recovery": "which has found no node yet that may run it (recovery)",
+    "error": "the HA resource is in the error state, so HA does not recover it",
+    "freeze": "the HA resource is frozen until its node is back online",
+    "recovery": "HA has not found an eligible node for the guest yet (HA state: recovery)",
 }
 """Guests that HA does not recover, or not yet, by the manager's word for them."""
-_RECOVERED = "HA recovers it by itself"
+_RECOVERED = "the guest is an HA resource, so HA recovers it automatically"
 _UNKNOWN_NOTICE = 60.0
 
 
@@ -87,7 +87,7 @@ def decide(
         if guest.node != wish.lost or (chosen is not None and guest.vmid not in chosen):
             continue
         if guest.conf is None or storages is None:
-            why = guest.problem or "its configuration was not read"
+            why = guest.problem or "the guest's configuration or storage.cfg could not be read"
             staying.append(NotMoved(guest.vmid, guest.type, guest.name or "", why))
             continue
         wanted = needs(guest.vmid, guest.type, guest.conf, storages)
@@ -154,13 +154,16 @@ def storages_of(facts: ClusterFacts) -> Mapping[str, Storage] | None:
 
 def _untouchable(facts: ClusterFacts, inventory: GuestInventory, lost: str) -> Mapping[int, str]:
     """Return why guests may not be touched, whatever else holds: a clause each, by number."""
-    found = {vmid: f"it runs on {name}" for vmid, name in inventory.ghosts if name != lost}
-    found |= {vmid: f"it runs on {' and '.join(names)}" for vmid, names in inventory.twice}
-    found |= {one.vmid: "the nodes do not agree who owns it" for one in inventory.owners}
+    found = {vmid: f"the guest is already running on {name}" for vmid, name in inventory.ghosts if name != lost}
+    found |= {vmid: f"the guest is running on {' and '.join(names)}" for vmid, names in inventory.twice}
+    found |= {one.vmid: "the nodes disagree on which node owns the guest" for one in inventory.owners}
     for job in jobs_of_record(facts) or ():
         if job.remove_job:
             how = f"pvesr update {job.id} --delete remove_job"
-            found[job.guest] = f"its job {job.id} waits to be removed, disks and all: {how}"
+            found[job.guest] = (
+                f"replication job {job.id} is marked for removal, which would delete the replica; cancel the removal: "
+                f"{how}"
+            )
     return found
 
 
@@ -172,7 +175,7 @@ def sid(guest: Guest) -> str:
 def under_ha(guest: Guest, ha: HaView) -> tuple[str, Risk | None]:
     """Return why a guest is left to HA, and the risk of not doing so, where HA does nothing for it."""
     if ha.resources is None:
-        return "whether it is under HA was not seen", None
+        return "the HA configuration could not be read, so the guest may be an HA resource", None
     resource = ha.resources.get(sid(guest))
     disarm = ha.manager.disarm if ha.manager else None
     if resource is None or resource.state == "ignored" or (disarm is not None and disarm.mode == "ignore"):
@@ -180,15 +183,15 @@ def under_ha(guest: Guest, ha: HaView) -> tuple[str, Risk | None]:
     if ha.managed and disarm is None:
         why = _given_up(resource, ha.services.get(sid(guest)))
         return (why, Risk(HA_DOES_NOTHING, why)) if why else (_RECOVERED, None)
-    why = f"it is under HA, which {'is disarmed' if disarm else 'has no manager that reports'}"
+    why = f"the guest is an HA resource, but {'HA is disarmed' if disarm else 'no CRM is active'}"
     return why, Risk(HA_DOES_NOTHING, why)
 
 
 def _given_up(resource: HaResource, service: ServiceStatus | None) -> str:
     """Return why HA leaves a guest where it is although it works; empty where it recovers it."""
     if resource.state == "disabled":
-        return "it is under HA, and disabled there: then it is left where it is"
-    return f"it is under HA, {_LEFT[service.state]}" if service and service.state in _LEFT else ""
+        return "the HA resource is disabled, so HA does not recover it"
+    return _LEFT[service.state] if service and service.state in _LEFT else ""
 
 
 def _wanted_by_ha(resource: HaResource) -> bool:

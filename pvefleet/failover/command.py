@@ -28,10 +28,10 @@ def failover(
 
     *off* are ``NODE=HOW IT IS KNOWN``, where no BMC can prove that the node is off; :func:`moment` reads *died*.
     """
-    lost = _listed(fleet, "lost", lost, "which node is down?")
+    lost = _listed(fleet, "lost", lost, "specify the node that is down")
     to = _listed(fleet, "to", to) if to else ""
     if to == lost:
-        raise UsageError(f"--to {to} is the node that is down")
+        raise UsageError(f"--to {to} is the failed node; choose another target node")
     monitor = LivenessMonitor(fleet, (lost,))
     monitor.begin([entry for entry in fleet.entries if entry.name == lost])
 
@@ -41,7 +41,7 @@ def failover(
     from pvefleet.guests.selector import parse
 
     if start not in set(Start):
-        raise UsageError(f"--start takes {', '.join(Start)}, not {start!r}")
+        raise UsageError(f"invalid value {start!r} for --start; use one of: {', '.join(Start)}")
     parse(guests)
     went_off = moment(died, now=fleet.environment.clock()) if died else None
     wish = Wish(lost, to, guests, Start(start), fleet.policy.rpo_seconds, went_off)
@@ -62,7 +62,9 @@ def moment(text: str, *, now: float) -> float:
             continue
         if found <= now:
             return found + _MINUTE
-    raise UsageError(f"--died {text}: no time that has been", hint="--died 03:10, or --died '2026-11-18 03:10'")
+    raise UsageError(
+        f"--died {text} is not a valid time in the past", hint="for example: --died 03:10 or --died '2026-11-18 03:10'"
+    )
 
 
 def travel(fleet: Fleet, kind: type[T], *, to: str, guests: str) -> T:
@@ -70,9 +72,9 @@ def travel(fleet: Fleet, kind: type[T], *, to: str, guests: str) -> T:
     from pvefleet.guests.selector import parse
 
     if to or kind.name != "guest.migrate":
-        to = _listed(fleet, "to", to, "to which node?")
+        to = _listed(fleet, "to", to, "specify the target node")
     if not guests:
-        raise UsageError("--guests: which guests?", hint="--guests 100,200-220,web*")
+        raise UsageError("--guests: specify the guests to move", hint="for example: --guests 100,200-220,web*")
     parse(guests)
     return kind(to, guests)
 
@@ -82,7 +84,7 @@ def salvage(fleet: Fleet, *, node: str, guests: str) -> Salvage:
     from pvefleet.failover.salvage import Salvage
     from pvefleet.guests.selector import parse
 
-    node = _listed(fleet, "node", node, "which node was away?")
+    node = _listed(fleet, "node", node, "specify the node that was down")
     parse(guests)
     return Salvage(node, guests)
 
@@ -90,6 +92,6 @@ def salvage(fleet: Fleet, *, node: str, guests: str) -> Salvage:
 def _listed(fleet: Fleet, option: str, name: str, question: str = "") -> str:
     names, key = [entry.name for entry in fleet.entries], key_of(name, fleet.entries)
     if key not in names:
-        what = f"hosts.toml lists no {name} in this cluster" if name else question
+        what = f"node {name} is not listed for this cluster in hosts.toml" if name else question
         raise UsageError(f"--{option}: {what}", hint=hint_at(name, names))
     return key

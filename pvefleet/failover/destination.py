@@ -14,6 +14,7 @@ from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.status import GuestState
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.checks import sid, storages_of, under_ha
 from pvefleet.failover.from_copy import FromCopy, from_copy
@@ -201,7 +202,7 @@ def _reasons(
     """Yield the answer of :func:`can_migrate`, and what only a plan knows: locks, capacity and the state of pools."""
     there, wanted = seen.place, needs_of(seen.facts, guest)
     if there is None:
-        yield Doubt(seen.to, "any facts", essential=True)
+        yield Doubt(seen.to, "the node status", essential=True)
     elif isinstance(wanted, Doubt):
         yield wanted
     elif seen.view is None or seen.storages is None:
@@ -216,9 +217,10 @@ def _reasons(
         if seen.ha.resources is None:
             yield Doubt(guest.node, "the HA resources", essential=True)
         elif not by_ha and under_ha(guest, seen.ha)[0]:
-            yield Obstacle(f"it is under HA, which moves it itself: ha-manager migrate {sid(guest)} {there.name}")
+            command = f"{PROGRAM} ha.migrate {guest.vmid} {there.name}"
+            yield Obstacle(f"the guest is an HA resource and must be migrated by HA: {command}")
         if wanted.lock:
-            yield Obstacle(f"it is locked ({wanted.lock})")
+            yield Obstacle(f"the guest is locked ({wanted.lock})")
         yield from can_migrate(seen.facts, guest, there.name, live=live, by_ha=by_ha).reasons
         source = seen.pools.get(guest.node)
         if there.pool is not None and source is not None:
@@ -229,11 +231,11 @@ def _reasons(
             # A migration runs the replication job, which could overwrite unreplicated data on the target.
             yield Doubt(there.name if there.pool is None else guest.node, "the ZFS volumes", essential=job is not None)
         if crowded := there.crowded(wanted, start=running, source=source):
-            yield Obstacle(f"no room on {there.name}: {crowded}")
+            yield Obstacle(f"not enough capacity on {there.name}: {crowded}")
         if seen.mode is not MigrationMode.MIGRATE and (wanted.disks or wanted.bound) and job is None:
-            yield Obstacle(f"no replication job leads to {there.name}")
+            yield Obstacle(f"the guest has no replication job to {there.name}")
         if job and job.remove_job:
-            yield Obstacle(f"its job {job.id} is being removed")
+            yield Obstacle(f"replication job {job.id} is being removed")
         if job and there.pool is not None and source is not None:
             yield from map(Obstacle, _overwritten(seen, guest, job))
 
@@ -247,11 +249,11 @@ def _overwritten(seen: Destination, guest: Guest, job: ReplicationJob) -> Iterat
         # The guest's last data, maybe: nobody may give that up.
         yield found.message
         return
-    message, evidence = f"{seen.to} has writes of guest {guest.vmid} that nobody else has", found.evidence
+    message, evidence = f"{seen.to} has unreplicated data of guest {guest.vmid}", found.evidence
     one = WRITES_NOBODY_ELSE_HAS.finding(str(guest.vmid), message, evidence or (found.message,), node=seen.to)
     seen.last_writes[guest.vmid] = one
     if f"{one.code}:{one.subject}" not in seen.accepted:
-        yield f"{seen.to} has writes of it that nobody else has"
+        yield f"the migration would overwrite the guest's unreplicated data on {seen.to}"
 
 
 def _needs(seen: Destination, guest: Guest) -> Needs:
@@ -274,15 +276,18 @@ def _without_disks(seen: Destination, guest: Guest, there: TargetNode, missing: 
     if seen.mode is not MigrationMode.SWITCHOVER:
         copies = ((copy_of(wanted.disks, pool).moment or 0, name) for name, pool in seen.pools.items() if pool)
         moment, node = max(copies, default=(0, ""))
-        run = f"its copy runs by fab guest.switchover --guests {guest.vmid} --to {node}"
-        yield f"{guest.node} does not have {', '.join(missing)}: {run if moment else 'nobody was seen to have a copy'}"
+        run = f"start the guest from its replica: {PROGRAM} guest.switchover --guests {guest.vmid} --to {node}"
+        yield f"{guest.node} is missing volume {', '.join(missing)}; {run if moment else 'no replica was found'}"
     if under_ha(guest, seen.ha)[0]:
-        yield f"it is under HA: ha-manager remove {sid(guest)} first, and add it again afterwards"
+        yield (
+            "the guest is an HA resource; remove it from HA first and add it again afterwards: ha-manager remove "
+            f"{sid(guest)}"
+        )
     if wanted.lock:
-        yield f"it is locked ({wanted.lock})"
+        yield f"the guest is locked ({wanted.lock})"
     yield from wanted.bound
     if crowded := there.crowded(wanted, start=not wanted.template):
-        yield f"no room on {there.name}: {crowded}"
+        yield f"not enough capacity on {there.name}: {crowded}"
 
 
 def _images(guest: Guest, there: TargetNode | None, storages: Mapping[str, Storage]) -> tuple[str, ...]:

@@ -40,8 +40,8 @@ from pvefleet.guests.fit import doubt_findings
 _SAME = 60
 """Copies that are no further apart than this, in seconds, count as of one moment."""
 _EMPTY_IT = (
-    "Its guests can leave while it works: fab node.drain {subject} --plan. If it is broken, have it off first: fab "
-    "node.power {subject} off"
+    "If the node works, migrate its guests instead: `pvefleet node.drain {subject} --plan`. If the node is faulty, "
+    "power it off first: `pvefleet node.power {subject} off`"
 )
 """What there is to do about a node that is a member."""
 OF_ONE_GUEST = frozenset(
@@ -68,41 +68,43 @@ def failover_findings(facts: ClusterFacts, wish: Wish) -> Iterator[Finding]:
     main = members.main
     seen_by = members.seen_by(name)
     if seen_by or any(node.name == name for node in facts.seen):
-        who = f"a member for {', '.join(seen_by)}" if seen_by else "it takes commands"
+        sign = f"it is in the corosync membership of {', '.join(seen_by)}" if seen_by else "it responds to commands"
         fix = _EMPTY_IT if seen_by else ""
-        yield LOST_NODE_LIVES.finding(name, f"{name} lives: {who}", fix=fix)
+        yield LOST_NODE_LIVES.finding(name, f"{name} is still running: {sign}", fix=fix)
         return
     proof = next((one for one in facts.proofs if one.node == name), None)
     if proof is None:
-        yield LOST_NODE_NOT_LOOKED_FOR.finding(name, f"nobody has looked for {name}")
+        yield LOST_NODE_NOT_LOOKED_FOR.finding(name, f"{name} could not be checked for signs of life")
     elif not proof.suffices:
         yield from proof.findings
     if main is None or not main.quorate:
         status, subject = expected.view(facts), facts.cluster or "cluster"
         if len(members.partitions) > 1:
             # Fewer votes would give quorum to one of them, while the other lives.
-            message = f"{_sides(members)} do not see each other, and none has quorum"
-            yield NODES_DISAGREE.finding(subject, message, fix="Bring them together first: fab cluster.links")
+            message = f"the cluster is split into the partitions {_sides(members)}, and none is quorate"
+            fix = "Reconnect the partitions first. Check the corosync links: `pvefleet cluster.links`"
+            yield NODES_DISAGREE.finding(subject, message, fix=fix)
         elif status is None:
-            message = "no node says whether those who are left have quorum"
-            yield NO_QUORUM.finding(
-                subject, message, fix="Make a node reachable whose corosync runs: fab cluster.nodes"
-            )
+            message = "the quorum state could not be read on any remaining node"
+            fix = "Restore access to a node on which corosync is running. Check the nodes: `pvefleet cluster.nodes`"
+            yield NO_QUORUM.finding(subject, message, fix=fix)
         else:
-            yield NO_QUORUM.finding(subject, "those who are left have no quorum", votes=max(1, status.total_votes))
+            yield NO_QUORUM.finding(subject, "the remaining nodes are not quorate", votes=max(1, status.total_votes))
         return
     if len(members.partitions) > 1 or owners(facts) is None:
-        yield NODES_DISAGREE.finding(facts.cluster or "cluster", "the nodes that were read do not all see the same")
+        yield NODES_DISAGREE.finding(
+            facts.cluster or "cluster", "the reachable nodes disagree on the cluster membership or on guest ownership"
+        )
         return
     for silent in unheard(facts):
-        message = f"{silent} is a member and does not answer: what it runs and has is not known"
+        message = f"{silent} is a cluster member but is unreachable, so its running guests and replicas are unknown"
         yield MEMBER_UNREAD.finding(silent, message, lost=name)
     decision = decide(facts, wish)
     behind_ha = _behind_ha(facts, wish, decision)
     yield from doubt_findings({**decision.doubts, **behind_ha.doubts})
     for one in (*decision.staying, *behind_ha.staying):
         for risk in one.risks:
-            yield kind_of(risk.code).finding(str(one.vmid), f"guest {one.vmid} stays: {risk.why}", lost=name)
+            yield kind_of(risk.code).finding(str(one.vmid), f"cannot fail over guest {one.vmid}: {risk.why}", lost=name)
     yield from _ran_on(facts, wish, decision)
     yield from _together(decision, name)
     yield from _mentions(facts, name)
@@ -126,7 +128,10 @@ def _ran_on(facts: ClusterFacts, wish: Wish, decision: Decision) -> Iterator[Fin
     since = died_at(facts, wish.lost)
     if wish.died is None and since is not None and any(one.moment is not None for one in decision.going):
         minutes = max(1, round((clock_of(facts) - since) / 60))
-        message = f"if {wish.lost} was only cut off at first, its guests wrote on, for up to {count(minutes, 'minute')}"
+        message = (
+            f"if {wish.lost} was isolated rather than down, its guests may have kept writing for up to "
+            f"{count(minutes, 'minute')}"
+        )
         yield NODE_MAY_HAVE_RUN_ON.finding(wish.lost, message)
 
 
@@ -134,9 +139,9 @@ def _together(decision: Decision, lost: str) -> Iterator[Finding]:
     """Yield that guests go on from different moments: what belongs together may not fit any more."""
     moments = {one.moment for one in decision.going if one.moment is not None}
     if len(moments) > 1 and max(moments) - min(moments) > _SAME:
-        lines = [f"{one.vmid} {one.name}: lost {one.lost} s".replace(" :", ":") for one in decision.going]
+        lines = [f"{one.vmid} {one.name}: data loss {one.lost} s".replace(" :", ":") for one in decision.going]
         yield COPIES_OF_DIFFERENT_MOMENTS.finding(
-            lost, f"the copies are up to {max(moments) - min(moments)} s apart", lines
+            lost, f"the guests' replicas differ in age by up to {max(moments) - min(moments)} s", lines
         )
 
 
@@ -145,13 +150,13 @@ def _mentions(facts: ClusterFacts, lost: str) -> Iterator[Finding]:
     pve_name = next((node.pve_name for node in facts.nodes if node.name == lost), lost)
     found = mentions(facts, pve_name, [node.name for node in speaking(facts)])
     lines = [
-        f"/etc/pve/{line.file}, {line.section or 'top'}: {line.text}"
+        f"/etc/pve/{line.file}, {line.section or 'top level'}: {line.text}"
         for line in found
         if not is_key(line, pve_name) and line.file not in ("corosync.conf", JOBS)
     ]
     if lines:
         yield CONFIGURATION_NAMES_LOST_NODE.finding(
-            lost, f"the configuration names {lost} where no guest takes it along", lines
+            lost, f"the cluster configuration has references to {lost} that a failover does not update", lines
         )
 
 
@@ -169,15 +174,17 @@ def moved(one: Relocated, lost: str, now: float = 0.0) -> GuestMove:
     """Return what becomes of a guest that another node takes; without the time, of one that has gone."""
     notes = []
     if one.back:
-        notes.append("disks are taken back to what they have in common")
+        notes.append("the disks are rolled back to their last common replication snapshot")
     if not one.start:
-        notes.append("it stays off")
+        notes.append("the guest is not started")
     if one.unlock:
-        notes.append(f"its lock ({one.unlock}) comes off")
+        notes.append(f"the stale lock ({one.unlock}) is removed")
     notes += [*one.stale, *(f"accepted: {risk.why}" for risk in one.risks)]
     if all(risk.code != NO_ROOM_FOR_NEWEST_COPY for risk in one.risks):
         notes += [
-            f"{other.node} has a copy {other.newer} s newer: {other.why}" for other in one.rejected if other.newer
+            f"{other.node} has a replica that is {other.newer} s newer but is not used: {other.why}"
+            for other in one.rejected
+            if other.newer
         ]
     age = max(0, int(now) - one.moment) if one.moment and now else None
     return GuestMove(

@@ -35,7 +35,7 @@ _READS = frozenset({Section.GUESTS, *COPY_READS})
 
 _BACK = f"""\
 if ls /etc/pve/local/*/"$1.conf" >/dev/null 2>&1; then
-  echo "it is here already: its disks are in use"
+  echo "cannot roll back the disks: guest $1 is already on this node"
   exit {REFUSED}
 fi
 shift
@@ -78,15 +78,16 @@ def from_copy(
     wanted, source = guest
     copy = copy_of(wanted.disks, there.pool) if there.pool else None
     if copy is None or copy.lacks or copy.moment is None:
-        return f"{source} does not have its disks, and on {there.name} {copy.lacks if copy else 'nothing was read'}"
+        cause = copy.lacks if copy else "its ZFS pools could not be read"
+        return f"the guest's disks are missing on {source}, and {there.name} cannot run it: {cause}"
     copies = {job.target for job in view.jobs if job.guest == wanted.vmid} - {source, there.name}
     for name in sorted(copies | pools.keys() - {source, there.name}):
         pool = pools.get(name)
         if pool is None:
             if name in copies:
-                return f"{name} may have a newer copy, and was not read"
+                return f"{name} could not be read and may have a newer replica"
         elif (copy_of(wanted.disks, pool).moment or 0) > copy.moment:
-            return f"{name} has a newer copy: --to {name}"
+            return f"{name} has a newer replica; use --to {name}"
     going = Relocated(
         vmid=wanted.vmid,
         type=wanted.type,
@@ -112,18 +113,26 @@ def gone_from(facts: ClusterFacts, *, node: str, disks: tuple[str, ...]) -> Verd
     """Is it seen that the node does not have all of these disks?"""
     pool = pool_of(facts, node)
     if pool is None:
-        return unmet(f"the pool of {node} was not read")
-    return MET if any(name not in pool.datasets for name in disks) else unmet(f"{node} has the disks again")
+        return unmet(f"the ZFS pools of {node} could not be read")
+    return (
+        MET
+        if any(name not in pool.datasets for name in disks)
+        else unmet(f"the guest's disks are available on {node} again")
+    )
 
 
 def intact(facts: ClusterFacts, *, guest: Relocated) -> Verdict:
     """Has the node that takes the guest the copy from which it is to go on?"""
     pool = pool_of(facts, guest.target)
     if pool is None:
-        return unmet(f"the pool of {guest.target} was not read")
+        return unmet(f"the ZFS pools of {guest.target} could not be read")
     held = (pool.snapshots.get(name, ()) for name in guest.disks)
     whole = all(any(one.name == guest.snapshot for one in snapshots) for snapshots in held)
-    return MET if whole else unmet(f"the copy of guest {guest.vmid} on {guest.target} has changed")
+    return (
+        MET
+        if whole
+        else unmet(f"the replica of guest {guest.vmid} on {guest.target} has changed since the plan was made")
+    )
 
 
 def steps(one: FromCopy, names: tuple[str, str], *, most: int) -> Iterator[Step]:
@@ -152,7 +161,7 @@ def _back_step(one: FromCopy) -> Step:
     snapshots = [f"{dataset}@{guest.snapshot}" for dataset in guest.back]
     return Step(
         id=f"back/{guest.vmid}",
-        title=f"roll the disks of guest {guest.vmid} on {guest.target} back to their last common snapshot",
+        title=f"roll back the disks of guest {guest.vmid} on {guest.target} to their last common snapshot",
         reads=frozenset({Section.ZFS}),
         gate_reads=_READS,
         gate=(
@@ -191,7 +200,9 @@ def _take_step(one: FromCopy, names: tuple[str, str]) -> Step:
     )
     return Step(
         id=f"take/{guest.vmid}",
-        title=f"move the configuration of guest {guest.vmid} from {one.source} to its copy on {guest.target}",
+        title=(
+            f"move the configuration of guest {guest.vmid} from {one.source} to {guest.target}, which has its replica"
+        ),
         reads=frozenset({Section.GUESTS}),
         gate_reads=_READS,
         gate=(

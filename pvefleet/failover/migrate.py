@@ -18,6 +18,7 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.verdict import Check, first_unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import named
 from pvefleet.engine.procedure import Command, Lane, NothingToDo, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -48,14 +49,15 @@ _AHEAD = 16
 def continued(one: FromCopy) -> GuestMove:
     """Return what becomes of a guest that goes on from its copy: what came after that is lost with its disks."""
     guest = one.guest
-    note = f"{one.source} does not have its disks"
+    note = f"recovered from its replica because its disks are missing on {one.source}"
     return GuestMove(guest.vmid, guest.name, one.source, guest.target, None, None, guest.start, note, ())
 
 
 def row_of(guest: Migration) -> GuestMove:
     """Return what becomes of a guest that goes: nothing is lost."""
     # A disk that is sent whole has no snapshot in common with the copies that there are.
-    anew = "its copies may have to be sent whole again: fab replication.status" if guest.elsewhere else ""
+    resync = f"the guest's replicas may need a full resync afterwards: {PROGRAM} replication.status"
+    anew = resync if guest.elsewhere else ""
     note = "; ".join(one for one in (anew, guest.tight) if one)
     how = "while off" if not guest.running else "short stop" if guest.type == "lxc" else "live"
     return GuestMove(guest.vmid, guest.name, guest.source, guest.target, None, 0, guest.running, note, (), how=how)
@@ -104,12 +106,12 @@ class _Migrating(Procedure[Premise]):
     )
     stops_all: ClassVar[bool] = False
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = "fab guest.list"
+    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
     single: ClassVar[frozenset[str]] = frozenset({WRITES_NOBODY_ELSE_HAS})
     mode: ClassVar[MigrationMode]
     action: ClassVar[str]
     """The template of the summary, with ``{guests}`` and ``{to}``."""
-    nobody: ClassVar[str] = "every guest that was named is on {to}"
+    nobody: ClassVar[str] = "all selected guests are already on {to}"
     """Why nobody goes, where nothing keeps anybody."""
 
     to: str
@@ -153,7 +155,7 @@ class _Migrating(Procedure[Premise]):
         where = self.to or "another node"
         if not plan.migrations and not plan.from_copies:
             if plan.staying:
-                raise Refused(f"no guest can go to {where}", hint="fab guest.list")
+                raise Refused(f"none of the selected guests can be migrated to {where}", hint=f"{PROGRAM} guest.list")
             raise NothingToDo(self.nobody.format(to=self.to))
         pve_names = {node.name: node.pve_name for node in facts.nodes}
         names = {one.source: pve_names[one.source] for one in plan.from_copies}
@@ -203,8 +205,8 @@ class _Migrating(Procedure[Premise]):
     def told(self, premise: Premise) -> tuple[str, ...]:
         """Return what is left to do for guests that went on from a copy."""
         return tuple(
-            f"replication job {job} is off; once nothing on {one.source} is needed of guest {one.guest.vmid}: "
-            f"fab replication.enable {job}"
+            f"replication job {job} stays disabled; when no data of guest {one.guest.vmid} on {one.source} is needed "
+            f"any more, enable the job: {PROGRAM} replication.enable {job}"
             for one in premise.from_copies
             for job in one.stopped
         )
@@ -301,7 +303,7 @@ class Migrate(_Migrating):
 
     name: ClassVar[str] = "guest.migrate"
     mode: ClassVar[MigrationMode] = MigrationMode.MIGRATE
-    nobody: ClassVar[str] = "every guest that was named is there already"
+    nobody: ClassVar[str] = "all selected guests are already on the target node"
     action: ClassVar[str] = "migrate {guests} to {to}"
 
     def _plan(self, facts: ClusterFacts) -> MigrationPlan:
@@ -319,7 +321,7 @@ class Switchover(_Migrating):
     name: ClassVar[str] = "guest.switchover"
     depends_on: ClassVar[tuple[str, ...]] = ("replication.states",)
     mode: ClassVar[MigrationMode] = MigrationMode.SWITCHOVER
-    action: ClassVar[str] = "switch {guests} over to {to}"
+    action: ClassVar[str] = "switch over {guests} to {to}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -330,12 +332,12 @@ class Failback(_Migrating):
     depends_on: ClassVar[tuple[str, ...]] = ("replication.states",)
     mode: ClassVar[MigrationMode] = MigrationMode.FAILBACK
     nobody: ClassVar[str] = (
-        "no guest elsewhere waits to come home to {to}: none has a replication job there that a failover has left "
-        "off; --guests names others"
+        "no guest needs to fail back to {to}: no guest on another node has a disabled replication job to {to}; select "
+        "other guests with --guests"
     )
-    action: ClassVar[str] = "bring {guests} home to {to}"
+    action: ClassVar[str] = "fail back {guests} to {to}"
 
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab replication.status"
+        return f"{PROGRAM} replication.status"

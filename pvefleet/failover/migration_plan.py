@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.checks import sid
 from pvefleet.failover.decision import NotMoved
@@ -50,9 +51,9 @@ class MigrationPlan:
         if self.left_behind and going:
             guest = self.left_behind[0]
             raise Refused(
-                f"guest {guest.vmid} cannot be moved: {guest.why}; "
-                f"to move only the others, pass --guests {','.join(map(str, sorted(going)))}",
-                hint="fab guest.list",
+                f"cannot migrate guest {guest.vmid}: {guest.why}; "
+                f"to migrate only the other guests, pass --guests {','.join(map(str, sorted(going)))}",
+                hint=f"{PROGRAM} guest.list",
             )
 
 
@@ -74,7 +75,7 @@ def migration_plan(
     """
     inventory = guest_inventory(facts)
     if not inventory.known:
-        raise Refused("no node gave the list of guests")
+        raise Refused("the guest list could not be read on any node")
     chosen = frozenset(select(parse(selector), universe(facts, inventory)).vmids)
     only_off = mode is MigrationMode.FAILBACK and selector == EVERYBODY
     names = (to,) if to else takers(facts)
@@ -156,7 +157,7 @@ def settle(guest: Guest, nodes: Iterable[Destination], *, by_ha: bool = False) -
     candidates = [(node, fit) for node, fit in fits if fit.may_try]
     if not candidates:
         undecided_first = sorted((fit for _, fit in fits), key=lambda fit: bool(fit.obstacles))
-        return Settled(undecided_first[0].why if fits else "no other node with quorum takes guests", doubts)
+        return Settled(undecided_first[0].why if fits else "no other quorate node is available as a target", doubts)
 
     def preference(candidate: tuple[Destination, Fit]) -> tuple[bool, bool, float]:
         node, fit = candidate

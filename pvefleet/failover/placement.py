@@ -30,7 +30,7 @@ from pvefleet.guests.target_node import TargetNode
 
 _MUCH_OLDER = 900
 """So many seconds lie between two runs of a replication job that says nothing else: no copy is older by chance."""
-_UNASKED = "another one was asked for"
+_UNASKED = "--to selects another node"
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ def _place(
             doubts[guest.vmid] += offer.fit.doubts
     if not offers:
         rejected += [Rejected(one.place.name, _UNASKED) for one in found]
-        return NotMoved(guest.vmid, guest.type, guest.name, "no node can take it", tuple(rejected))
+        return NotMoved(guest.vmid, guest.type, guest.name, "no other node can run the guest", tuple(rejected))
     best = min(offers, key=lambda offer: offer.rank)
     rejected += [_passed_over(one, best) for one in found if one is not best]
     risks = (*_risks(guest, best, terms), *_overflow(best, offers))
@@ -121,9 +121,9 @@ def _place(
 def _stuck(guest: Needs) -> str:
     """Return why the guest cannot be anywhere else."""
     if guest.template:
-        return "it is a template"
+        return "the guest is a template"
     if guest.lock and guest.lock not in FREED_BY_DEATH:
-        return f"it is locked ({guest.lock}): half made, or half gone"
+        return f"the guest is locked ({guest.lock}) and may be only partially created or destroyed"
     return guest.bound[0] if guest.bound else ""
 
 
@@ -131,7 +131,7 @@ def _missing_files(guest: Needs, target: TargetNode) -> Iterator[str]:
     """Yield the files to copy to the target before the guest can start there. Replication does not copy them."""
     for obstacle in can_start(guest, target).obstacles:
         if obstacle.need is Need.FILE:
-            yield f"{obstacle.why}: provide it there, or remove the option"
+            yield f"{obstacle.why}; provide the file on {target.name}, or remove the option"
 
 
 def _offers(guest: Needs, places: Sequence[TargetNode], *, start: bool) -> tuple[list[_Offer], list[Rejected]]:
@@ -147,7 +147,7 @@ def _offers(guest: Needs, places: Sequence[TargetNode], *, start: bool) -> tuple
         if not guest.disks:
             copy = Copy()
         elif place.pool is None:
-            copy = Copy("its pool was not read")
+            copy = Copy("the node's ZFS pools could not be read")
         else:
             copy = copy_of(guest.disks, place.pool, left=guest.vmid in place.left)
         # The start step ejects an ISO image that the node does not have.
@@ -177,7 +177,7 @@ def _passed_over(offer: _Offer, best: _Offer) -> Rejected:
     elif newer >= 0 and offer.fit.why:
         why = offer.fit.why
     else:
-        why = f"its copy is {-newer} s older" if newer < 0 else "another one has as much"
+        why = f"the replica is {-newer} s older" if newer < 0 else "the chosen node is equally suitable"
     return Rejected(offer.place.name, why, max(0, newer))
 
 
@@ -204,22 +204,23 @@ def _risks(guest: Needs, best: _Offer, terms: Terms) -> Iterator[Risk]:
     lost, at_most = _lost(best.copy, terms.end), _lost_at_most(best.copy, terms.end)
     if lost is None:
         ahead = (best.copy.moment or 0) - terms.end.gone
-        known = f"its copy is dated {ahead} s after its node was lost"
-        why = known if terms.end.gone else "it is not known since when its node is away"
-        yield Risk(COPY_AFTER_LOSS, f"{why}: how much is missing nobody can say")
+        known = f"the replica's timestamp is {ahead} s later than the node's failure"
+        why = known if terms.end.gone else "the time of the node's failure is unknown"
+        yield Risk(COPY_AFTER_LOSS, f"{why}, so the data loss cannot be calculated")
     elif terms.most_lost is not None and (at_most or lost) > terms.most_lost:
-        more = f" or up to {at_most} s if its node has run on since it was lost," if at_most else ""
-        yield Risk(LOSS_TOO_GREAT, f"it would lose {lost} s,{more} and {terms.most_lost:.0f} are allowed")
+        more = f" (up to {at_most} s if its node kept running after it left the cluster)" if at_most else ""
+        why = f"the guest would lose {lost} s of writes{more}, but the RPO is {terms.most_lost:.0f} s"
+        yield Risk(LOSS_TOO_GREAT, why)
     if guest.shared and best.copy.moment is not None:
-        lacks = f"the last {lost} s" if lost else "what came after it"
+        lacks = f"the last {lost} s of writes" if lost else "the writes since the last replication"
         yield Risk(
             DISKS_OF_DIFFERENT_MOMENTS,
-            f"its copy lacks {lacks}, and {_names(guest.shared)} on shared storage lacks nothing",
+            f"the replicated disks lack {lacks}, but the disks on shared storage ({_names(guest.shared)}) are current",
         )
     if best.copy.written:
-        yield Risk(COPY_WRITTEN_TO, f"its copy on {best.place.name} was written to")
+        yield Risk(COPY_WRITTEN_TO, f"the replica on {best.place.name} was modified after the last replication")
     if best.crowded:
-        yield Risk(NO_ROOM_FOR_GUEST, f"no room on {best.place.name}: {best.crowded}")
+        yield Risk(NO_ROOM_FOR_GUEST, f"not enough capacity on {best.place.name}: {best.crowded}")
     for need, code in ((Need.DEVICE, DEVICE_OF_LOST_NODE), (Need.FILE, FILE_MISSING_ON_TARGET)):
         if why := next((obstacle.why for obstacle in best.fit.obstacles if obstacle.need is need), ""):
             yield Risk(code, why)
@@ -234,7 +235,7 @@ def _overflow(best: _Offer, offers: Sequence[_Offer]) -> Iterator[Risk]:
     if older > _MUCH_OLDER:
         yield Risk(
             NO_ROOM_FOR_NEWEST_COPY,
-            f"its copy on {newest.place.name} is {older} s newer, and has no room: {newest.crowded}",
+            f"{newest.place.name} has a replica that is {older} s newer, but not enough capacity: {newest.crowded}",
         )
 
 

@@ -18,6 +18,7 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import count
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.evidence.checks import sentence
@@ -98,16 +99,16 @@ class Failover(Procedure[Premise]):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"run the guests of {self.wish.lost} on other nodes"
+        return f"fail over the guests of {self.wish.lost}"
 
     def summary_of(self, premise: Premise) -> str:
         """Return the same with what the plan knows."""
-        return f"run {count(len(premise.going), 'guest')} of {self.wish.lost} on other nodes"
+        return f"fail over {count(len(premise.going), 'guest')} from {self.wish.lost}"
 
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab guest.list"
+        return f"{PROGRAM} guest.list"
 
     @property
     def words(self) -> Mapping[str, OperatorStatement]:
@@ -149,10 +150,10 @@ class Failover(Procedure[Premise]):
         """Return who goes where."""
         members, since = takeover.speaking(facts), departure.died_at(facts, self.wish.lost)
         if not members or since is None:
-            raise Refused(f"no node with quorum says since when {self.wish.lost} is away")
+            raise Refused(f"no quorate node reports when {self.wish.lost} left the corosync membership")
         decision = self._decide(facts)
         if not decision.going:
-            raise Refused(f"no guest of {self.wish.lost} can be taken over")
+            raise Refused(f"no guest of {self.wish.lost} can be failed over")
         # Why others were not chosen is for the plan: free memory is another number at every look, as the time is.
         going = tuple(replace(one, rejected=(), risks=(), lost_at_most=None) for one in decision.going)
         jobs = failover_jobs.jobs_around(facts, going)
@@ -184,18 +185,20 @@ class Failover(Procedure[Premise]):
         lost = self.wish.lost
         lines = list(ha_commands.afterwards(dict(premise.released), premise.given_up))
         if any(one.start for one in premise.going):
-            lines.append("to see whether a guest has booted, on its node: qm agent ID ping, or pct exec ID true")
+            lines.append("to check that a guest has booted, run on its node: qm agent VMID ping, or pct exec VMID true")
         if premise.staying:
-            lines.append(f"still on {lost}, and down: {takeover.numbers(premise.staying)}")
+            lines.append(f"not failed over and still down on {lost}: {takeover.numbers(premise.staying)}")
         if premise.forced:
             lines.append(
-                f"keep {lost} off, or cut off from the others, until fab cluster.compare says that nothing is lost: "
-                "expected votes were set by hand, and it could take everything back (docs/failover.md, Forced quorum)"
+                f"expected votes were lowered manually, so the copy of /etc/pve on {lost} could overwrite the "
+                f"cluster's; keep {lost} powered off or disconnected until this check reports that nothing would be "
+                f"lost: {PROGRAM} cluster.compare"
             )
         if premise.stopped:
             jobs = ", ".join(premise.stopped)
-            lines.append(f"replication stays off, lest it overwrite the last writes on {lost}: {jobs}")
-        lines.append(f"once {lost} is back: fab guest.salvage --node {lost}; fab guest.failback --to {lost}")
+            lines.append(f"these replication jobs stay disabled to protect unreplicated data on {lost}: {jobs}")
+        lines.append(f"when {lost} is back, save its unreplicated data: {PROGRAM} guest.salvage --node {lost}")
+        lines.append(f"then fail back the guests: {PROGRAM} guest.failback --to {lost}")
         return tuple(lines)
 
     def _or_more(self, guest: Relocated) -> bool:

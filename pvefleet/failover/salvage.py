@@ -15,6 +15,7 @@ from pvefleet.cluster.unreplicated import displaced_guests
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import REFUSED, Command, Lane, NothingToDo, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
@@ -37,7 +38,7 @@ _RENAME = f"""\
 set -u
 id=$1
 shift
-if ls /etc/pve/local/*/"$id.conf" >/dev/null 2>&1; then echo "guest $id belongs to this node"; exit {REFUSED}; fi
+if ls /etc/pve/local/*/"$id.conf" >/dev/null 2>&1; then echo "guest $id is owned by this node"; exit {REFUSED}; fi
 while [ $# -ge 2 ]; do zfs rename "$1" "$2" || failed=1; shift 2; done
 exit "${{failed:-0}}"
 """
@@ -98,7 +99,9 @@ def _require_sources(facts: ClusterFacts, node: str, selector: str) -> None:
     view, pool = known_view(facts), pool_of(facts, node)
     if view.storages is None or view.guests is None:
         missing = "storage.cfg" if view.storages is None else "the guest list"
-        raise Refused(f"cannot look for unreplicated data on {node}: {missing} was not read", hint="fab cluster.check")
+        raise Refused(
+            f"cannot check {node} for unreplicated data: {missing} could not be read", hint=f"{PROGRAM} cluster.check"
+        )
     chosen = frozenset(select(parse(selector), universe(facts, guest_inventory(facts))).vmids)
     readable = {other.name for other in facts.seen if pool_of(facts, other.name)}
     for job in view.jobs if pool else ():
@@ -108,8 +111,10 @@ def _require_sources(facts: ClusterFacts, node: str, selector: str) -> None:
         if job.guest not in view.configs or owner not in readable:
             missing = "its configuration" if owner in readable else owner
             raise Refused(
-                f"cannot check guest {job.guest} for unreplicated data on {node}: {missing} was not read",
-                hint=f"try again, or exclude the guest: fab guest.salvage {node} --guests {selector},-{job.guest}",
+                f"cannot check guest {job.guest} for unreplicated data on {node}: {missing} could not be read",
+                hint=(
+                    f"try again, or exclude the guest: {PROGRAM} guest.salvage {node} --guests {selector},-{job.guest}"
+                ),
             )
 
 
@@ -117,27 +122,27 @@ def set_aside(facts: ClusterFacts, *, node: str, volumes: Sequence[Leftover]) ->
     """Are these volumes all there under their new names?"""
     pool = pool_of(facts, node)
     if pool is None:
-        return unmet(f"the pool of {node} was not read")
+        return unmet(f"the ZFS pools of {node} could not be read")
     missing = [one.aside for one in volumes if one.aside not in pool.datasets]
-    return unmet(f"{missing[0]} is not there") if missing else MET
+    return unmet(f"ZFS volume {missing[0]} does not exist on {node}") if missing else MET
 
 
 def back_in_place(facts: ClusterFacts, *, node: str, volumes: Sequence[Leftover]) -> Verdict:
     """Have these volumes their old names?"""
     pool = pool_of(facts, node)
     if pool is None:
-        return unmet(f"the pool of {node} was not read")
+        return unmet(f"the ZFS pools of {node} could not be read")
     missing = [one.dataset for one in volumes if one.dataset not in pool.datasets or one.aside in pool.datasets]
-    return unmet(f"{missing[0]} is not back") if missing else MET
+    return unmet(f"ZFS volume {missing[0]} on {node} has not been renamed back") if missing else MET
 
 
 def without(facts: ClusterFacts, *, node: str, datasets: Sequence[str]) -> Verdict:
     """Has the node none of these datasets?"""
     pool = pool_of(facts, node)
     if pool is None:
-        return unmet(f"the pool of {node} was not read")
+        return unmet(f"the ZFS pools of {node} could not be read")
     there = [name for name in datasets if name in pool.datasets]
-    return unmet(f"{there[0]} is on {node}") if there else MET
+    return unmet(f"ZFS volume {there[0]} exists on {node}") if there else MET
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,7 +160,7 @@ class Salvage(Procedure[Premise]):
     reads: ClassVar[frozenset[Section]] = frozenset({Section.GUESTS, *COPY_READS})
     stops_all: ClassVar[bool] = False
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = "fab guest.list"
+    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
 
     node: str
     guests: str = "@all"
@@ -163,19 +168,20 @@ class Salvage(Procedure[Premise]):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"keep the last writes on {self.node}"
+        return f"save the unreplicated data on {self.node}"
 
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return f"fab guest.failback --to {self.node}"
+        return f"{PROGRAM} guest.failback --to {self.node}"
 
     @property
     def afterwards(self) -> tuple[str, ...]:
         """Where it is, and how it goes when it is not needed any more."""
         return (
-            f"to see the old disks, on {self.node}: zfs list | grep salvage-",
-            "a disk of a VM is /dev/zvol/NAME; once it is not needed any more: zfs destroy -r NAME",
+            f"list the saved disks on {self.node}: zfs list | grep salvage-",
+            "a saved VM disk is available as /dev/zvol/NAME; delete it when it is no longer needed: zfs destroy -r "
+            "NAME",
         )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
@@ -188,8 +194,10 @@ class Salvage(Procedure[Premise]):
         volumes = leftovers(facts, self.node, self.guests)
         if not volumes:
             if unread := _unread(facts):
-                raise Refused(f"whether {self.node} has writes of its own was not seen: {unread} was not read")
-            raise NothingToDo(f"{self.node} has no last writes that a copy would overwrite")
+                raise Refused(
+                    f"cannot check {self.node} for unreplicated data: the ZFS volumes on {unread} could not be read"
+                )
+            raise NothingToDo(f"{self.node} has no unreplicated data that replication would overwrite")
         return Premise(volumes)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
@@ -200,7 +208,7 @@ class Salvage(Procedure[Premise]):
     def _aside(self, vmid: int, volumes: tuple[Leftover, ...]) -> Step:
         back = Step(
             id=f"back/{vmid}",
-            title=f"give the old disks of guest {vmid} on {self.node} their names back",
+            title=f"restore the names of the old disks of guest {vmid} on {self.node}",
             reads=frozenset({Section.ZFS}),
             gate=(partial(without, node=self.node, datasets=tuple(one.dataset for one in volumes)),),
             act=(self._rename(vmid, [(one.aside, one.dataset) for one in volumes]),),
@@ -209,7 +217,7 @@ class Salvage(Procedure[Premise]):
         )
         return Step(
             id=f"aside/{vmid}",
-            title=f"rename the old disks of guest {vmid} on {self.node}, so that nothing overwrites them",
+            title=f"rename the old disks of guest {vmid} on {self.node} to protect them from replication",
             reads=frozenset({Section.ZFS, Section.GUESTS}),
             gate=(
                 partial(takeover.speaks, node=self.node),

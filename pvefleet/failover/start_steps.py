@@ -46,7 +46,7 @@ exec "$program" start "$id"
 # answers does not mean that it is none.
 _BACK_AGAIN = """\
 timeout 5 grep -q '"{0}": *{{ *"id": *[0-9]*, *"online": *1' /etc/pve/.members
-case $? in 0) echo "{0} is a member again" ;; 1) ;; *) exit 1 ;; esac
+case $? in 0) echo "{0} has rejoined the cluster" ;; 1) ;; *) exit 1 ;; esac
 """
 
 
@@ -67,7 +67,7 @@ def start_steps(guests: Sequence[Relocated], handover: Handover) -> tuple[Step, 
     ]
     if not steps:
         reads = frozenset({Section.GUESTS, Section.TASKS})
-        title = f"check that {numbers(guests)} {'has' if len(guests) == 1 else 'have'} moved"
+        title = f"verify that {numbers(guests)} {'was' if len(guests) == 1 else 'were'} moved"
         last = Step(id="through", title=title, reads=reads, gate=(), act=(), done=(proof,), within=WITHIN)
         return (last,)
     steps[-1] = replace(steps[-1], settled=(proof,), hold=max(HOLD, steps[-1].hold))
@@ -82,7 +82,7 @@ def health_step(guests: Sequence[Relocated]) -> Step:
         return step
     return replace(
         step,
-        title=f"{step.title}, and that {numbers(vms)} can use {'its' if len(vms) == 1 else 'their'} disks",
+        title=f"{step.title}, and that {numbers(vms)} can access {'its' if len(vms) == 1 else 'their'} disks",
         reads=step.reads | {Section.MACHINE_STATES},
         recent=True,
         done=(*step.done, partial(takeover.machines_work, guests=vms)),
@@ -93,7 +93,7 @@ def health_step(guests: Sequence[Relocated]) -> Step:
 def _shown(guest: Relocated) -> Iterator[str]:
     """Yield what is run to start a guest. Which media its new node has is seen there, and not before."""
     for drive, medium in guest.media:
-        yield f"if {medium} is not there: qm set {guest.vmid} --{drive} none,media=cdrom"
+        yield f"if {medium} is missing: qm set {guest.vmid} --{drive} none,media=cdrom"
     yield f"{PROGRAMS[guest.type]} start {guest.vmid}"
 
 

@@ -26,5 +26,6 @@ def tight(guest: Guest, storages: Mapping[str, Storage], free: dict[str, int], t
         if name in free:
             free[name] -= size
             if free[name] < 0:
-                found = f"{name} on {to} lacks {-free[name] / GIB:.1f} GiB for the day its disks are full"
+                short = -free[name] / GIB
+                found = f"storage {name} on {to} would be {short:.1f} GiB too small if the guest's disks filled up"
     return found

@@ -17,6 +17,7 @@ from pvefleet.cluster.ha_view import ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.cluster.verdict import lost as given_up
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import listed
 from pvefleet.engine.procedure import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts, GuestProcesses, NodeFacts
@@ -68,7 +69,7 @@ def unheard(facts: ClusterFacts) -> tuple[str, ...]:
 def all_heard(facts: ClusterFacts, *, but: Collection[str]) -> Verdict:
     """Has every member answered, other than those that nobody waits for?"""
     silent = [name for name in unheard(facts) if name not in but]
-    return unmet(f"{', '.join(silent)} is a member and does not answer") if silent else MET
+    return unmet(f"cluster member {', '.join(silent)} is unreachable") if silent else MET
 
 
 @cached_per_facts
@@ -83,7 +84,7 @@ def owners(facts: ClusterFacts) -> Mapping[int, str] | None:
     return {vmid: aliases.get(node, node) for vmid, (node, _) in said[0].items()}
 
 
-_APART = unmet("the nodes do not all say the same of who owns which guest")
+_APART = unmet("the quorate nodes do not all report the same guest ownership")
 
 
 def still_on(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
@@ -92,7 +93,7 @@ def still_on(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict
     if known is None:
         return _APART
     gone = [vmid for vmid in vmids if known.get(vmid) != node]
-    return unmet(f"{node} does not own {numbers(gone)} any more") if gone else MET
+    return unmet(f"{node} no longer owns {numbers(gone)}") if gone else MET
 
 
 def not_elsewhere(facts: ClusterFacts, *, lost: str, guests: Iterable[Moved]) -> Verdict:
@@ -104,7 +105,7 @@ def not_elsewhere(facts: ClusterFacts, *, lost: str, guests: Iterable[Moved]) ->
     if known is None:
         return _APART
     gone = [guest.vmid for guest in guests if known.get(guest.vmid) not in (lost, guest.target)]
-    return unmet(f"{lost} does not own {numbers(gone)} any more") if gone else MET
+    return unmet(f"{lost} no longer owns {numbers(gone)}") if gone else MET
 
 
 def taken(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
@@ -135,9 +136,9 @@ def runs_nowhere_else(facts: ClusterFacts, *, guests: Iterable[Moved], but: str 
         for node in facts.seen:
             running = node.guest_processes.value if node.guest_processes else None
             if running is None:
-                return unmet(f"what runs on {node.name} was not seen")
+                return unmet(f"the running guests on {node.name} could not be read")
             if node.name != guest.target and guest.vmid in running.of(guest.type):
-                return unmet(f"guest {guest.vmid} runs on {node.name}")
+                return unmet(f"guest {guest.vmid} is running on {node.name}")
     return MET
 
 
@@ -155,14 +156,14 @@ def untouched(facts: ClusterFacts, *, guests: Sequence[Relocated], lost: str) ->
         if known.get(guest.vmid) == lost:
             continue
         if running(facts, guest):
-            return unmet(f"guest {guest.vmid} runs on {guest.target}")
+            return unmet(f"guest {guest.vmid} is running on {guest.target}")
         pool = pools[guest.target]
         for name in guest.disks:
             if pool is None:
-                return unmet(f"the pool of {guest.target} was not read")
+                return unmet(f"the ZFS pools of {guest.target} could not be read")
             if not _is_newest(pool, name, guest.snapshot) or pool.datasets[name].written:
-                has = f"guest {guest.vmid} has run on {guest.target}, or may have"
-                return unmet(f"{has}: {name} has changed. It comes home by fab guest.failback")
+                cause = f"guest {guest.vmid} may have run on {guest.target}, because {name} has changed"
+                return unmet(f"{cause}; fail back instead: {PROGRAM} guest.failback --to {lost}")
     return MET
 
 
@@ -221,17 +222,17 @@ def tried(facts: ClusterFacts, *, guests: Sequence[Moved], key: str) -> Verdict:
     for guest in guests:
         node = next((one for one in facts.seen if one.name == guest.target), None)
         if not (node and node.detached and node.detached.value is not None):
-            return unmet(f"it was not seen what runs on {guest.target}")
+            return unmet(f"the background tasks on {guest.target} could not be read")
         task = task_on(facts, node=guest.target, task=task_name("start", guest, key))
         if task is not None and task.runs:
-            return unmet(f"{guest.vmid}: {task.said or 'it is being started'}")
+            return unmet(f"guest {guest.vmid}: {task.said or 'start in progress'}")
         if task is None and not running(facts, guest):
             missing.append(guest.vmid)
         if task is not None and task.exit == REFUSED:
             held.setdefault(task.said, []).append(guest.vmid)
     if missing:
-        held["nothing was begun"] = missing
-    why = "; ".join(f"{said}: {numbers(vmids)} not started" for said, vmids in held.items())
+        held["no start task was found"] = missing
+    why = "; ".join(f"did not start {numbers(vmids)}: {said}" for said, vmids in held.items())
     return given_up(why) if why else MET
 
 
@@ -243,20 +244,20 @@ def all_through(facts: ClusterFacts, *, guests: Sequence[Relocated], lost: str, 
     waiting, failed, ended = [], [], False
     for guest in guests:
         if known.get(guest.vmid) == lost:
-            why, what = _kept(facts, guest, key), f"stays on {lost}"
+            why, what = _kept(facts, guest, key), f"was not moved from {lost}"
         elif guest.start:
             if running(facts, guest):
                 continue
-            why, what = _failure(facts, task_name("start", guest, key)), "does not start"
+            why, what = _failure(facts, task_name("start", guest, key)), "failed to start"
             task = task_on(facts, node=guest.target, task=task_name("start", guest, key))
             if not why and task is not None and not task.runs:
-                why, what, ended = "its console says why", "was started and has ended again", True
+                why, what, ended = "check its console for the cause", "started and then stopped", True
         else:
             why, what = _failure(facts, task_name("unlock", guest, key)), "is still locked"
             if not why:
                 continue
         if why:
-            failed.append(f"{guest.vmid} {what}: {why}")
+            failed.append(f"guest {guest.vmid} {what}: {why}")
         else:
             waiting.append(guest.vmid)
     if waiting:
@@ -270,19 +271,19 @@ def machines_work(facts: ClusterFacts, *, guests: Sequence[Moved]) -> Verdict:
     for guest in guests:
         states = seen.get(guest.target)
         if states is None:
-            return unmet(f"what QEMU says of the machines on {guest.target} was not seen")
+            return unmet(f"the QEMU status of the VMs on {guest.target} could not be read")
         if states.get(guest.vmid) != "running":
-            return unmet(
-                f"guest {guest.vmid} is {states.get(guest.vmid, 'not there')}: qm status {guest.vmid} --verbose 1"
-            )
+            state = states.get(guest.vmid, "not found")
+            command = f"qm status {guest.vmid} --verbose 1"
+            return unmet(f"the QEMU status of VM {guest.vmid} is {state}; check it on {guest.target}: {command}")
     return MET
 
 
 def has_quorum(facts: ClusterFacts, *, node: str) -> Verdict:
     """Was the node read, and is it a member with quorum?"""
     if not any(one.name == node for one in facts.seen):
-        return unmet(f"{node} was not read")
-    return MET if any(one.name == node for one in speaking(facts)) else unmet(f"{node} is no member with quorum")
+        return unmet(f"{node} could not be read")
+    return MET if any(one.name == node for one in speaking(facts)) else unmet(f"{node} is not a quorate cluster member")
 
 
 def speaks(facts: ClusterFacts, *, node: str) -> Verdict:
@@ -295,8 +296,8 @@ def does_not_run(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
     """Is it known that the guest does not run on that node?"""
     found = _processes(facts, node)
     if found is None:
-        return unmet(f"what runs on {node} was not seen")
-    return unmet(f"guest {vmid} runs on {node}") if vmid in found.vms | found.containers else MET
+        return unmet(f"the running guests on {node} could not be read")
+    return unmet(f"guest {vmid} is running on {node}") if vmid in found.vms | found.containers else MET
 
 
 def arrived(facts: ClusterFacts, *, guest: Moved, runs: bool) -> Verdict:
@@ -307,14 +308,14 @@ def arrived(facts: ClusterFacts, *, guest: Moved, runs: bool) -> Verdict:
     free = unlocked(facts, guest=guest)
     if not free.met:
         return free
-    return unmet(f"guest {guest.vmid} does not run yet") if runs and not running(facts, guest) else MET
+    return unmet(f"guest {guest.vmid} is not running yet") if runs and not running(facts, guest) else MET
 
 
 def unlocked(facts: ClusterFacts, *, guest: Moved) -> Verdict:
     """Has the guest no lock on the node that took it?"""
     found = marked(facts, node=guest.target, vmid=guest.vmid)
     if found is None or found.conf is None:
-        return unmet(f"the configuration of guest {guest.vmid} was not seen on {guest.target}")
+        return unmet(f"the configuration of guest {guest.vmid} could not be read on {guest.target}")
     lock = found.conf.get("lock")
     return unmet(f"guest {guest.vmid} is locked ({lock})") if lock else MET
 
@@ -326,12 +327,12 @@ def taken_back(facts: ClusterFacts, *, node: str, guests: Sequence[Relocated], l
         if (known is not None and known.get(guest.vmid) != lost) or _failure(facts, task_name("back", guest, key)):
             continue
         if pool is None:
-            return unmet(f"the pool of {node} was not read")
+            return unmet(f"the ZFS pools of {node} could not be read")
         for name in guest.back:
             if not _is_newest(pool, name, guest.snapshot):
-                return unmet(f"{name} on {node} holds something later than {guest.snapshot}")
+                return unmet(f"ZFS volume {name} on {node} has not been rolled back to {guest.snapshot}")
             if written_to(pool.datasets[name]):
-                return unmet(f"{name} on {node} was written to since")
+                return unmet(f"ZFS volume {name} on {node} was modified after its last snapshot")
     return MET
 
 
@@ -346,10 +347,10 @@ def left_by_ha(facts: ClusterFacts, *, sids: Sequence[str], key: str) -> Verdict
     """Does HA leave each of these guests alone, or is it known why it does not? That one stays, and keeps no other."""
     resources = ha_view(facts, membership(facts)).resources
     if resources is None:
-        return unmet("which guests are under HA was not seen")
+        return unmet("the HA resources could not be read")
     held = [sid for sid in sids if sid in resources and resources[sid].state != "ignored"]
     held = [sid for sid in held if not _failure(facts, f"take-{sid.partition(':')[2]}-{key}")]
-    return unmet(f"{', '.join(held)} is still under HA") if held else MET
+    return unmet(f"HA still manages {', '.join(held)}") if held else MET
 
 
 def numbers(vmids: Sequence[int]) -> str:

@@ -67,14 +67,14 @@ while [ $# -ge 5 ]; do
   # Its disks are not what they have to be.
   [ ! -e "{FOLDER}/back-$name" ] || continue
   if ! gone; then
-    echo "$away is a member again"
+    echo "$away has rejoined the cluster"
     [ -n "$moved" ] || exit {REFUSED}
     exit 1
   fi
   if held "$sid"; then
-    echo "$from is still under HA"
+    echo "HA still manages $sid, so $from was not moved"
     [ -e "{FOLDER}/take-$name/exit" ] ||
-      {{ note "take-$name" && echo "it is still under HA" >"{FOLDER}/take-$name/log"; }}
+      {{ note "take-$name" && echo "HA still manages $sid" >"{FOLDER}/take-$name/log"; }}
     echo 1 >"{FOLDER}/take-$name/exit"
     failed=1
     continue
@@ -83,8 +83,8 @@ while [ $# -ge 5 ]; do
   said=$(timeout {_MOVE_SECONDS:.0f} mv -n "$from" "$to" 2>&1)
   moved=yes
   [ ! -e "$to" ] || continue
-  echo "$from did not move${{said:+: $said}}"
-  note "take-$name" && echo "its configuration did not move${{said:+: $said}}" >"{FOLDER}/take-$name/log"
+  echo "could not move $from${{said:+: $said}}"
+  note "take-$name" && echo "could not move the configuration file${{said:+: $said}}" >"{FOLDER}/take-$name/log"
   echo 1 >"{FOLDER}/take-$name/exit"
   failed=1
 done
@@ -95,8 +95,8 @@ _BACK = f"""\
 {_HELD}
 id=$1 sid=$2
 shift 2
-if held "$sid"; then echo "it is still under HA"; exit 1; fi
-if ls /etc/pve/local/*/"$id.conf" >/dev/null 2>&1; then echo "it is here already: its disks are in use"; exit 1; fi
+if held "$sid"; then echo "HA still manages $sid"; exit 1; fi
+if ls /etc/pve/local/*/"$id.conf" >/dev/null 2>&1; then echo "cannot roll back: guest $id is already on this node"; exit 1; fi
 for snapshot; do zfs rollback -r "$snapshot" || exit; done
 """
 
@@ -183,7 +183,7 @@ def release_step(released: Sequence[tuple[str, str]], handover: Handover, given_
     home = partial(takeover.still_on, node=handover.lost, vmids=tuple(int(sid.partition(":")[2]) for sid in sids))
     back = Step(
         id="ha/back",
-        title=f"let HA manage {listed(sids)} again",
+        title=f"return {listed(sids)} to HA management",
         reads=frozenset({Section.HA}),
         gate=(writable, home),
         act=ha_commands.look_after(handover.through, dict(released), given_up),
@@ -192,7 +192,7 @@ def release_step(released: Sequence[tuple[str, str]], handover: Handover, given_
     )
     return Step(
         id="ha/ignore",
-        title=f"let HA ignore {listed(sids)}{ha_commands.told(given_up)}",
+        title=f"set the HA state of {listed(sids)} to ignored{ha_commands.told(given_up)}",
         reads=frozenset({Section.HA, Section.TASKS}),
         gate_reads=PROOF,
         gate=(writable, partial(expected.absent_proven, names=(handover.lost,))),
@@ -211,7 +211,7 @@ def back_step(node: str, guests: Sequence[Relocated], handover: Handover) -> Ste
     vmids = tuple(one.vmid for one in guests)
     return Step(
         id=f"back/{node}",
-        title=f"roll the disks of {numbers(guests)} on {node} back to their last common snapshot",
+        title=f"roll back the disks of {numbers(guests)} on {node} to their last common snapshot",
         reads=frozenset({Section.ZFS, Section.TASKS}),
         gate_reads=PROOF,
         gate=(
@@ -285,7 +285,7 @@ def unlock_step(guests: Sequence[Relocated], handover: Handover) -> Step:
     """Return the step that takes off the locks of tasks that died with the node."""
     return Step(
         id="unlock",
-        title=f"take the lock off {numbers(guests)}",
+        title=f"remove the stale lock from {numbers(guests)}",
         reads=frozenset({Section.GUEST_MARKS, Section.TASKS}),
         gate=(),
         act=tuple(
