@@ -55,11 +55,15 @@ def rows(facts: ClusterFacts) -> Iterator[GuestMove]:
     """Yield a plan row for each stopped HA guest that would start with its node."""
     for guest in _would_start(facts):
         if obstacle := _obstacle(facts, guest):
-            how, why = "may start", f"HA keeps it off, but it may start with {guest.node} at the next boot: {obstacle}"
+            how = "may start"
+            why = f"HA keeps the guest stopped, but it may start when {guest.node} boots: {obstacle}"
         elif guest.state is GuestState.RUNNING:
             continue
         else:
-            how, why = OFF, "onboot is cleared until cluster.start, so that it does not start while HA is disarmed"
+            how, why = (
+                OFF,
+                "onboot is cleared until cluster.start, so that the guest does not start while HA is disarmed",
+            )
         yield GuestMove(guest.vmid, guest.name or "", guest.node, "", None, None, False, why, (), how=how)
 
 
@@ -74,7 +78,7 @@ def _would_start(facts: ClusterFacts) -> Iterator[Guest]:
 def _obstacle(facts: ClusterFacts, guest: Guest) -> str:
     """Return why ``onboot`` cannot be cleared. None of these reasons may block an emergency shutdown."""
     if guest.conf is None:
-        return "its configuration could not be read"
+        return "the guest's configuration could not be read"
     if guest.lock:
         return f"onboot cannot be cleared because the guest is locked ({guest.lock})"
     return cluster_health.pmxcfs_writable(facts, node=guest.node).why

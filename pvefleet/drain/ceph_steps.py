@@ -65,7 +65,9 @@ def findings(facts: ClusterFacts, nodes: Sequence[str]) -> Iterator[Finding]:
         if not verdict.met:
             yield CEPH_NEEDS_NODE.finding(node, verdict.why)
         elif not known.met:
-            yield NODE_HAS_CEPH.finding(node, f"whether Ceph can do without {node} is not known", [known.why])
+            yield NODE_HAS_CEPH.finding(
+                node, f"it is unknown whether the Ceph services on {node} can be stopped safely", [known.why]
+            )
 
 
 def before(facts: ClusterFacts, nodes: Collection[str]) -> CephBefore | None:
@@ -97,7 +99,7 @@ def noout_step(through: Sequence[str], *, by: str) -> Step:
     """
     return Step(
         id="ceph/noout",
-        title="set noout in Ceph: no data is copied anew while OSDs are away",
+        title="set the Ceph noout flag to prevent rebalancing while OSDs are down",
         reads=BACK_READS,
         gate=(ceph_health.answers,),
         act=(
@@ -130,7 +132,7 @@ def release_step(through: Sequence[str]) -> Step:
     """
     return Step(
         id="ceph/noout-off",
-        title="take noout back in Ceph",
+        title="unset the Ceph noout flag",
         reads=BACK_READS,
         gate=(ceph_health.answers,),
         apart=True,
@@ -189,7 +191,7 @@ def recovery(ceph: CephBefore | None, node: str, boots: Mapping[str, str]) -> It
     following = next(iter(order[[name for name, _ in order].index(node) + 1 :]), None)
     yield Step(
         id=f"ceph/{node}",
-        title=f"see Ceph's data whole again, with {node}",
+        title=f"wait for Ceph to recover after the reboot of {node}",
         reads=BACK_READS,
         gate=(),
         act=(),

@@ -26,14 +26,14 @@ def in_maintenance(facts: ClusterFacts, *, node: str) -> Verdict:
     """Is maintenance asked for, and have the HA manager and the node's agent taken it up?"""
     view = ha_view(facts, membership(facts))
     if view.manager is None:
-        return unmet("the HA manager's file was not read")
+        return unmet("the CRM status could not be read")
     if node not in view.manager.maintenance_requested:
-        return unmet(f"{node} is not in maintenance")
+        return unmet(f"{node} is not in maintenance mode")
     agent = next((one for one in view.agents if one.name == node), None)
     if agent is None or agent.status is None or agent.status.mode != "maintenance":
-        return unmet(f"the HA agent of {node} has not taken its maintenance up yet")
+        return unmet(f"the LRM on {node} has not entered maintenance mode yet")
     state = view.node_states.get(node)
-    return MET if state == "maintenance" else unmet(f"the HA manager still calls {node} {state}")
+    return MET if state == "maintenance" else unmet(f"the CRM still reports the state of {node} as {state}")
 
 
 def left_by_ha(facts: ClusterFacts, *, node: str) -> Verdict:
@@ -43,14 +43,15 @@ def left_by_ha(facts: ClusterFacts, *, node: str) -> Verdict:
     """
     view = ha_view(facts, membership(facts))
     if view.manager is not None and node not in view.manager.maintenance_requested:
-        return lost(f"somebody has ended the maintenance of {node}")
+        return lost(f"maintenance mode on {node} was disabled outside this run")
     active = active_on(view, node)
     if active:
         more = f" and {len(active) - _MOST_NAMED} more" if len(active) > _MOST_NAMED else ""
-        return unmet(f"still there: {', '.join(_progress(view, one) for one in active[:_MOST_NAMED])}{more}")
+        remaining = ", ".join(_progress(view, service) for service in active[:_MOST_NAMED])
+        return unmet(f"HA resources still on {node}: {remaining}{more}")
     row = next((one for one in node_rows(view) if one.name == node), None)
     if row is None or row.maintenance is not Maintenance.DRAINED:
-        return unmet(f"the HA agent of {node} is silent, or still holds the watchdog")
+        return unmet(f"the LRM on {node} is unresponsive or has not released the watchdog")
     ours = (one for one in view.services.values() if one.maintenance_node == node)
     coming = next((one for one in ours if one.state == "started" and not one.running), None)
     return unmet(f"{coming.sid} is being started on {coming.node}") if coming else MET
@@ -61,20 +62,20 @@ def _progress(view: HaView, service: ServiceStatus) -> str:
     agent = next((one for one in view.agents if one.name == service.node), None)
     results = agent.status.results if agent and agent.status else ()
     if any(one.sid == service.sid and one.state in ("migrate", "relocate") and one.exit_code for one in results):
-        return f"{service.sid} (a migration of it has failed: see its task's log)"
-    return f"{service.sid} (to {service.target})" if service.target else f"{service.sid} ({service.state})"
+        return f"{service.sid} (migration failed; see the task log)"
+    return f"{service.sid} (moving to {service.target})" if service.target else f"{service.sid} ({service.state})"
 
 
 def in_service(facts: ClusterFacts, *, node: str) -> Verdict:
     """Is no maintenance asked for, and may HA start guests on the node again? Of one that is away nobody can say so."""
     view = ha_view(facts, membership(facts))
     if view.manager is None:
-        return unmet("the HA manager's file was not read")
+        return unmet("the CRM status could not be read")
     if node in view.manager.maintenance_requested:
-        return unmet(f"{node} is in maintenance")
+        return unmet(f"{node} is in maintenance mode")
     state = called_by_ha(view, node)
     away = any(agent.name == node and agent.member is False for agent in view.agents)
-    return MET if away or state == "online" else unmet(f"the HA manager still calls {node} {state}")
+    return MET if away or state == "online" else unmet(f"the CRM still reports the state of {node} as {state}")
 
 
 def takes_guests(facts: ClusterFacts, *, node: str) -> Verdict:
@@ -82,20 +83,20 @@ def takes_guests(facts: ClusterFacts, *, node: str) -> Verdict:
     view = ha_view(facts, membership(facts))
     state = called_by_ha(view, node)
     if state == "online" and view.manager is not None and node in view.manager.maintenance_requested:
-        return unmet(f"maintenance was asked for on {node}")
-    return MET if state == "online" else unmet(f"the HA manager calls {node} {state}")
+        return unmet(f"maintenance mode was requested for {node}")
+    return MET if state == "online" else unmet(f"the CRM reports the state of {node} as {state}")
 
 
 def still_fits(facts: ClusterFacts, *, vmid: int, node: str, unverified: bool = False) -> Verdict:
     """Does still nothing keep the guest from the node that is to take it? Others have moved there meanwhile."""
     guest = next((one for one in guest_inventory(facts).guests if one.vmid == vmid), None)
     if guest is None:
-        return unmet(f"guest {vmid} was not seen")
+        return unmet(f"guest {vmid} was not found in the guest list")
     fit = destination(facts, node, MigrationMode.MIGRATE).fit(guest)
     if fit.obstacles:
-        return unmet(f"guest {vmid} cannot go to {node}: {fit.why}")
+        return unmet(f"cannot migrate guest {vmid} to {node}: {fit.why}")
     if fit.doubts and not (unverified and fit.may_try):
-        return unmet(f"it is unknown whether guest {vmid} can go to {node}: {fit.why}")
+        return unmet(f"it is unknown whether guest {vmid} can be migrated to {node}: {fit.why}")
     return MET
 
 
@@ -111,9 +112,9 @@ def nothing_runs(facts: ClusterFacts, *, node: str) -> Verdict:
     running = seen.guest_processes.value if seen and seen.guest_processes else None
     tasks = seen.marks.tasks.value if seen and seen.marks else None
     if running is None or tasks is None:
-        return unmet(f"what runs on {node} was not seen")
+        return unmet(f"the running guests and tasks on {node} could not be read")
     guests = sorted(running.vms | running.containers)
     if guests:
-        return unmet(f"on {node} there still run: {', '.join(map(str, guests))}")
+        return unmet(f"guests still running on {node}: {', '.join(map(str, guests))}")
     busy = [task.upid.type for task in tasks if task.upid.type not in CONSOLES]
-    return unmet(f"a task still works on {node}: {busy[0]}") if busy else MET
+    return unmet(f"a task is still running on {node}: {busy[0]}") if busy else MET

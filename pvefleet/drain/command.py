@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from pvefleet.app.change import site_of
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import UsageError
+from pvefleet.core.program import PROGRAM
 from pvefleet.drain.drain_node import Drain
 from pvefleet.drain.emptying import Emptied
 from pvefleet.drain.guest_verdicts import StoppedGuest
@@ -50,7 +51,8 @@ def maintenance(fleet: Fleet, switch: str) -> Drain | Undrain:
     """Return the procedure that puts the one node that is meant into maintenance, or ends it."""
     if switch not in ("on", "off"):
         raise UsageError(
-            f"maintenance is on or off, not {switch!r}", hint=f"fab ha.maintenance {fleet.targets[0].name} on"
+            f"maintenance mode must be on or off, not {switch!r}",
+            hint=f"{PROGRAM} ha.maintenance {fleet.targets[0].name} on",
         )
     return Drain(fleet.targets[0].name) if switch == "on" else undrain(fleet)
 

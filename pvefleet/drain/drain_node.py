@@ -12,6 +12,7 @@ from typing import ClassVar
 
 from pvefleet.cluster.run import GuestMove
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.drain import node_steps, stop_steps
 from pvefleet.drain.emptying import READS, Emptied, emptied, emptying_findings, plan_rows
 from pvefleet.drain.guest_verdicts import Wish, guest_verdicts
@@ -38,7 +39,7 @@ class Drain(Procedure[Emptied]):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"move every guest off {self.node}"
+        return f"drain {self.node}"
 
     @property
     def wish(self) -> Wish:
@@ -86,8 +87,9 @@ class Drain(Procedure[Emptied]):
         """Return how it ends, and what does not come back by itself."""
         media = (f"qm set {one.vmid} --{one.drive} {one.name},media=cdrom" for one in premise.media)
         return (
-            f"{self.node} stays in maintenance, and takes no guest, until fab node.undrain {self.node}",
-            *(f"a medium was taken out; to have it back, on {self.node}: {command}" for command in media),
+            f"{self.node} stays in maintenance mode and receives no guests until you run: {PROGRAM} node.undrain "
+            f"{self.node}",
+            *(f"an ISO image was ejected; to insert it again, run on {self.node}: {command}" for command in media),
         )
 
     def recovery(self, premise: Emptied, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:

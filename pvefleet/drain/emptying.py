@@ -12,6 +12,7 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import count
 from pvefleet.drain.guest_verdicts import GuestVerdicts, Medium, StoppedGuest, Wish, guest_verdicts
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -68,10 +69,10 @@ class Emptied:
 def emptied(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Emptied:
     """Return how *node* is emptied, by the verdicts on its guests."""
     if not (member := has_quorum(facts, node=node)).met:
-        raise Refused(member.why, hint="fab cluster.status")
+        raise Refused(member.why, hint=f"{PROGRAM} cluster.status")
     through = guest_steps.writer(facts, ha_view(facts, membership(facts)))
     if not through:
-        raise Refused("/etc/pve takes writes on no node: HA cannot be told anything")
+        raise Refused("cannot send commands to HA: pmxcfs (/etc/pve) is not writable on any node")
     stopped = {guest.vmid for guest, _ in verdicts.stops}
     return Emptied(
         node=node,
@@ -124,7 +125,9 @@ def plan_rows(facts: ClusterFacts, nodes: Iterable[str], wish: Wish) -> tuple[Gu
     for node, verdicts in verdicts_in_turn(facts, nodes, wish):
         staying = _without_failback(facts, verdicts)
         for row in verdicts.rows(node):
-            note = f"it does not return to {node}, because failback is off" if row.guest in staying else ""
+            note = (
+                f"the guest does not return to {node} because HA failback is disabled" if row.guest in staying else ""
+            )
             rows.append(replace(row, why="; ".join(filter(None, (row.why, note)))))
     return tuple(rows)
 
@@ -140,7 +143,7 @@ def can_be_emptied(facts: ClusterFacts, *, planned: Emptied, wish: Wish, accepte
     blocked = [(guest.vmid, guest.why) for guest in verdicts.stuck]
     blocked += [(guest.vmid, why) for guest, why in verdicts.stops if guest.vmid not in allowed]
     if blocked:
-        return unmet("; ".join(f"guest {vmid} cannot leave {node}: {why}" for vmid, why in blocked[:_MAX_NAMED]))
+        return unmet("; ".join(f"cannot migrate guest {vmid} off {node}: {why}" for vmid, why in blocked[:_MAX_NAMED]))
     for finding in verdicts.unknown_findings(node):
         if f"{finding.code}:{finding.subject}" not in accepted:
             return unmet(finding.message)
@@ -159,9 +162,10 @@ def verdict_findings(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) ->
         yield HA_TAKES_NO_ORDERS.finding(facts.cluster or "cluster", orders.why)
     yield from verdicts.unknown_findings(node)
     if verdicts.stuck:
-        told = ", ".join(map(str, verdicts.by_memory))
-        static = (f"HA goes by the number of guests alone; with crs: ha=static {told} could leave",) if told else ()
+        placeable = ", ".join(map(str, verdicts.by_memory))
+        advice = f"the basic HA scheduler only counts guests; with crs: ha=static, HA could place {placeable}"
+        static = (advice,) if placeable else ()
         numbers = ", ".join(str(one.vmid) for one in verdicts.stuck)
-        message = f"{node} has {count(len(verdicts.stuck), 'guest')} that cannot leave: {numbers}"
+        message = f"{count(len(verdicts.stuck), 'guest')} cannot be migrated off {node}: {numbers}"
         yield GUESTS_CANNOT_LEAVE.finding(node, message, static)
     yield from ssh_trust.strangers(facts, {one.target for one in verdicts.migrations})

@@ -35,12 +35,12 @@ def findings(facts: ClusterFacts, nodes: Sequence[str], wish: Wish, *, here: str
     yield from dict.fromkeys(finding for node, verdicts in turns for finding in verdict_findings(facts, node, verdicts))
     if two_alone(facts):
         subject = facts.cluster or "cluster"
-        yield REBOOT_COSTS_QUORUM.finding(subject, "while one of the two nodes is down, the other has no quorum")
+        yield REBOOT_COSTS_QUORUM.finding(subject, "while one of the two nodes is down, the other node is not quorate")
     else:
         yield from dict.fromkeys(finding for node in nodes for finding in votes.stop_findings(facts, node))
     for node in (one for one in facts.seen if one.name in nodes):
         if node.machine.value and node.machine.value.hostname == here:
-            yield STANDS_ON_NODE.finding(node.name, f"this command runs on {node.name} itself")
+            yield STANDS_ON_NODE.finding(node.name, f"cannot shut down {node.name}: this command is running on it")
     yield from ceph_steps.findings(facts, nodes)
 
 
@@ -53,7 +53,9 @@ def spared(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) -> Verdic
     if verdict.met or not two_alone(facts) or not any(one.startswith(f"{REBOOT_COSTS_QUORUM}:") for one in accepted):
         return verdict
     armed = [name for name in cluster_health.armed_nodes(facts) if name != node]
-    return unmet(f"without {node}, the armed watchdog of {armed[0]} would reset that node too") if armed else MET
+    return (
+        unmet(f"{armed[0]} would lose quorum without {node}, and its armed watchdog would reset it") if armed else MET
+    )
 
 
 def booted_again(facts: ClusterFacts, *, node: str, since: str) -> Verdict:
@@ -61,8 +63,8 @@ def booted_again(facts: ClusterFacts, *, node: str, since: str) -> Verdict:
     seen = next((one for one in facts.nodes if one.name == node), None)
     machine = seen.machine.value if seen else None
     if machine is None:
-        return unmet(f"{node} does not answer")
-    return MET if machine.boot_id != since else unmet(f"{node} has not gone down yet")
+        return unmet(f"{node} is unreachable")
+    return MET if machine.boot_id != since else unmet(f"{node} has not rebooted yet")
 
 
 def done_before(facts: ClusterFacts, *, checks: tuple[Check, ...], node: str, since: str) -> Verdict:
@@ -73,11 +75,11 @@ def done_before(facts: ClusterFacts, *, checks: tuple[Check, ...], node: str, si
 def gone(facts: ClusterFacts, *, node: str) -> Verdict:
     """Does the node answer no more, and have the others formed without it?"""
     if any(one.name == node for one in facts.seen):
-        return unmet(f"{node} still answers")
+        return unmet(f"{node} is still reachable")
     members = membership(facts)
     peer = members.by_name(node)
     there = members.main is not None and peer is not None and peer.nodeid in members.main.members
-    return unmet(f"{node} is still a member") if there or members.main is None else MET
+    return unmet(f"{node} is still in the corosync membership") if there or members.main is None else MET
 
 
 def reboot(node: str) -> Command:

@@ -20,6 +20,7 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.status import GuestState
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.checks import sid, storages_of
 from pvefleet.failover.decision import NotMoved
@@ -37,7 +38,7 @@ from pvefleet.ha.forecast import Fate, Outcome
 from pvefleet.ha.guest_steps import STARTED, STOPPED, HaSettings, settings_of
 
 SHUT_DOWN, OFF = "shut down", "off, stays"
-_BY_LOAD = "or to another one: HA goes by the load of the moment"
+_BY_LOAD = "HA may choose another node, depending on the current load"
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +105,7 @@ class GuestVerdicts:
         yield from doubt_findings(self.doubts)
         if self.undecided:
             numbers = ", ".join(str(guest.vmid) for guest in self.undecided)
-            message = f"it is unknown whether {numbers} can leave {node}: {self.undecided[0].why}"
+            message = f"it is unknown whether guest {numbers} can be migrated off {node}: {self.undecided[0].why}"
             yield MIGRATION_NOT_PLANNED.finding(node, message)
 
     def rows(self, node: str) -> Iterator[GuestMove]:
@@ -166,7 +167,9 @@ def _judge(
     """Return the verdicts; *stopped* are HA's guests that are shut down before it moves the others, each with why."""
     inventory, storages = guest_inventory(facts), storages_of(facts)
     if not inventory.known or storages is None or ha.resources is None or ha.available is None:
-        raise Refused(f"the guests of {node}, their storages or their HA settings were not read")
+        raise Refused(
+            f"cannot plan the drain of {node}: the guest list, storage.cfg or the HA status could not be read"
+        )
     there = {name: destination(facts, name, MigrationMode.MIGRATE) for name in takers(facts) if name != node}
     sorter = _Sorter(node, wish, storages, there, stopped or {}, _unread_choices(facts, node, ha, there))
     own = heaviest_first(guest for guest in inventory.guests if relocated.get(guest.vmid, guest.node) == node)
@@ -198,7 +201,9 @@ def _judge(
             sorter.sort(guest)
     off = () if wish.all else tuple((one.vmid, one.name or "") for one in own if one.state is GuestState.STOPPED)
     ghosts = [
-        NotMoved(vmid, "", "", "it runs without a configuration here") for vmid, at in inventory.ghosts if at == node
+        NotMoved(vmid, "", "", f"the guest is running on {node} without a configuration file")
+        for vmid, at in inventory.ghosts
+        if at == node
     ]
     return GuestVerdicts(
         migrations=tuple(sorted(sorter.migrations, key=lambda one: one.vmid)),
@@ -221,7 +226,7 @@ def _unread_choices(facts: ClusterFacts, node: str, ha: HaView, there: Mapping[s
     unsized = [name for name, target in there.items() if by_size and not (target.place and target.place.machinery)]
     return _UnreadChoices(
         tuple(Doubt(name, "the cluster membership") for name in silent),
-        tuple(Doubt(name, "the memory and CPUs by which HA chooses a node") for name in unsized),
+        tuple(Doubt(name, "the memory and CPU data for the HA scheduler") for name in unsized),
     )
 
 
@@ -287,9 +292,9 @@ class _Sorter:
         """Say what becomes of a guest of HA's, and set aside what it will need. None: HA has given it up."""
         settings = settings_of(resource)
         if outcome is None or settings.state != STARTED:
-            why = "HA has given it up, and takes no order for it: fab explain HAV-E-0003" if outcome is None else ""
-            if why or self.wish.all:
-                why = why or "HA is shutting it down: wait for that"
+            in_error = f"the HA resource is in the error state and cannot be migrated: {PROGRAM} explain HAV-E-0003"
+            if outcome is None or self.wish.all:
+                why = in_error if outcome is None else "HA is shutting down the guest; wait until it has stopped"
                 self.stuck.append(NotMoved(guest.vmid, guest.type, guest.name or "", why))
             return
         whole, media = self._without_media(guest)
@@ -299,7 +304,7 @@ class _Sorter:
         # A guest that is already on its way holds the lock of that migration.
         on_its_way = outcome.source != self.node and outcome.target in self.there
         if not on_its_way and outcome.fate is not Fate.MOVES:
-            self._stay(guest, outcome.why or "HA leaves it where it is", (), settings)
+            self._stay(guest, outcome.why or "HA would not migrate the guest", (), settings)
             return
         fits = {outcome.target: Fit()} if on_its_way else self._fits(whole)
         fit = fits.get(outcome.target, Fit(doubts=(Doubt(outcome.target, "the cluster membership", essential=True),)))
@@ -311,7 +316,8 @@ class _Sorter:
         elif all(other.obstacles for other in fits.values()):
             self._stay(guest, next(iter(fits.values())).why, (), settings)
         else:
-            self._stay(guest, f"HA would take it to {outcome.target}: {fit.why}", self.unread.scheduling, settings)
+            why = f"HA would migrate the guest to {outcome.target}, but {fit.why}"
+            self._stay(guest, why, self.unread.scheduling, settings)
 
     def _fits(self, guest: Guest) -> dict[str, Fit]:
         """Check an HA guest against every node. A relocated guest fits the node that it is on now."""

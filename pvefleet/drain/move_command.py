@@ -12,5 +12,5 @@ def target(fleet: Fleet, name: str) -> str:
     """Return the name in hosts.toml of the node that takes a guest."""
     names, key = [entry.name for entry in fleet.entries], key_of(name, fleet.entries)
     if key not in names:
-        raise UsageError(f"hosts.toml lists no {name} in this cluster", hint=hint_at(name, names))
+        raise UsageError(f"node {name} is not listed for this cluster in hosts.toml", hint=hint_at(name, names))
     return key

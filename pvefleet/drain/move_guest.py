@@ -18,7 +18,9 @@ from pvefleet.findings.drain import MIGRATION_WOULD_FAIL
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.ha.move_order import MIGRATE, RELOCATE, MoveOrder, Premise
 
-_WHILE_OFF = "It can go with a stop: fab ha.relocate {guest} {to} --plan"
+_WHILE_OFF = (
+    "Relocate the guest instead, which stops it and starts it on the target: `pvefleet ha.relocate {guest} {to} --plan`"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +58,7 @@ class _MoveGuest(Procedure[Premise]):
             if not fit.why:
                 continue
             fix = _WHILE_OFF if fit.obstacles and not there.fit(guest, by_ha=True, live=False).why else ""
-            verdict = "cannot go" if fit.obstacles else "may be unable to go"
+            verdict = "cannot be moved" if fit.obstacles else "may fail to move"
             message, names = f"{sid(guest)} {verdict} to {self.node}: {fit.why}", {"node": guest.node, "to": self.node}
             yield MIGRATION_WOULD_FAIL.finding(sid(guest), message, (), fix=fix, guest=self.guest, **names)
 

@@ -37,7 +37,7 @@ def maintenance_step(node: str, pve_name: str, through: str) -> Step:
     """Return the step that puts a node into maintenance; it stays so until somebody ends that."""
     return Step(
         id=f"maintenance/{node}",
-        title=f"put {node} into maintenance: HA moves its guests away, and starts none there",
+        title=f"enable maintenance mode on {node}, so that HA migrates its guests away",
         reads=HA_READS,
         gate=(takes_orders, partial(cluster_health.pmxcfs_writable, node=through)),
         act=(_order(through, "enable", pve_name),),
@@ -52,7 +52,7 @@ def service_step(node: str, pve_name: str, through: str) -> Step:
     """Return the step that ends a node's maintenance: HA brings back by itself what it has taken away."""
     return Step(
         id=f"service/{node}",
-        title=f"end the maintenance of {node}: HA brings its guests back",
+        title=f"disable maintenance mode on {node}, so that HA migrates its guests back",
         reads=HA_READS,
         gate=(takes_orders, partial(cluster_health.pmxcfs_writable, node=through)),
         act=(_order(through, "disable", pve_name),),
@@ -65,7 +65,7 @@ def left_step(premise: Emptied) -> Step:
     """Return the step that waits until HA has moved its own guests."""
     return Step(
         id=f"left/{premise.node}",
-        title=f"see HA's guests leave {premise.node}, and its watchdog released",
+        title=f"wait until the HA guests have left {premise.node} and its watchdog is released",
         reads=HA_READS,
         gate=(),
         act=(),
@@ -145,7 +145,7 @@ def eject_step(media: Sequence[Medium], node: str) -> Step:
     vmid = media[0].vmid
     return Step(
         id=f"eject/{vmid}",
-        title=f"take {', '.join(one.name for one in media)} out of {vmid}: no other node has it",
+        title=f"eject the local ISO image {', '.join(one.name for one in media)} from VM {vmid}",
         reads=frozenset({Section.GUEST_CONFIGS}),
         gate=(partial(cluster_health.pmxcfs_writable, node=node),),
         act=tuple(
@@ -162,9 +162,9 @@ def _ejected(facts: ClusterFacts, *, media: Sequence[Medium]) -> Verdict:
     for one in media:
         conf = confs.get(one.vmid)
         if conf is None:
-            return unmet(f"the configuration of guest {one.vmid} was not read")
+            return unmet(f"the configuration of guest {one.vmid} could not be read")
         if (conf.get(one.drive) or "").startswith(one.name):
-            return unmet(f"{one.name} is still in {one.drive} of guest {one.vmid}")
+            return unmet(f"{one.name} is still in drive {one.drive} of VM {one.vmid}")
     return MET
 
 

@@ -16,6 +16,7 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.timers import cluster_timers
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import listed
 from pvefleet.drain import ceph_steps, checks, going_down, node_steps, stop_steps, update_packages
 from pvefleet.drain.ceph_steps import CephBefore
@@ -105,7 +106,9 @@ class Reboot(Procedure[Premise]):
         """Yield what speaks against it, for all nodes before the first goes down."""
         yield from going_down.findings(facts, self._order(facts), self.wish, here="")
         for node in (one for one in self.nodes if self._stands_on(facts, one)):
-            yield GOES_ON_ELSEWHERE.finding(node, f"{node} is the last, and its reboot goes on from another machine")
+            yield GOES_ON_ELSEWHERE.finding(
+                node, f"{node} is rebooted last, after you resume the run from another host"
+            )
         if self.update:
             yield from update_packages.findings(facts, self.nodes)
 
@@ -117,7 +120,7 @@ class Reboot(Procedure[Premise]):
         """Return the turns."""
         timers = cluster_timers(facts)
         if timers is None:
-            raise Refused("no node says with which timers corosync runs")
+            raise Refused("the corosync timeouts could not be read on any node")
         turns = tuple(turn_of(facts, *judged) for judged in verdicts_in_turn(facts, self._order(facts), self.wish))
         if self.update:
             turns = tuple(_with_lists(facts, turn) for turn in turns)
@@ -184,7 +187,7 @@ class Reboot(Procedure[Premise]):
         node = turn.emptied.node
         return Step(
             id=f"reboot/{node}",
-            title=f"reboot {node}, and see it come back",
+            title=f"reboot {node} and wait for it to rejoin the cluster",
             reads=frozenset({Section.HA, Section.GUESTS, Section.GUEST_MARKS})
             | (ceph_steps.BACK_READS if premise.ceph else frozenset()),
             gate_reads=ceph_steps.READS | guest_state.READS | {Section.NEXT_BOOT},
@@ -228,7 +231,7 @@ class Reboot(Procedure[Premise]):
             options = {"--stop-rest": self.stop_rest, "--eject": self.eject, "--update": self.update}
             arguments = " ".join((*remaining, *(option for option, given in options.items() if given)))
             notes += (
-                f"some nodes were not rebooted. If the run is closed, continue with: fab node.reboot {arguments}",
+                f"some nodes were not rebooted. If you abort the run, continue with: {PROGRAM} node.reboot {arguments}",
             )
         return notes, command
 
@@ -238,8 +241,9 @@ class Reboot(Procedure[Premise]):
         if verb != "reboot":
             return update_packages.what_apt_said(verb, (node,) if node else self.nodes)
         return (
-            f"{node} may still boot, or wait at its console: fab node.power {node} status",
-            f"its guests run elsewhere, and can stay there; after run.clean, fab node.undrain {node} brings them back",
+            f"{node} may still be booting or waiting for input on its console: {PROGRAM} node.power {node} status",
+            f"the guests of {node} can keep running on other nodes; to bring them back after run.clean: {PROGRAM} "
+            f"node.undrain {node}",
         )
 
 
@@ -253,7 +257,7 @@ class UpdateAndReboot(Reboot):
 def _service(turn: Turn) -> Step:
     one = turn.emptied
     step = node_steps.service_step(one.node, one.pve_names[one.node], one.through)
-    staying = f", except {listed(one.without_failback)} (failback is off)" if one.without_failback else ""
+    staying = f", except {listed(one.without_failback)} (failback is disabled)" if one.without_failback else ""
     return replace(step, title=step.title + staying)
 
 
@@ -278,7 +282,7 @@ def _before_reboot(step: Step, turn: Turn) -> Step:
 def _with_lists(facts: ClusterFacts, turn: Turn) -> Turn:
     lists = update_packages.lists_read(facts, turn.emptied.node)
     if lists is None:
-        raise Refused(f"how far the packages of {turn.emptied.node} are was not seen")
+        raise Refused(f"the package status of {turn.emptied.node} could not be read")
     return replace(turn, lists=lists)
 
 
@@ -287,5 +291,5 @@ def turn_of(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Turn:
     found = emptied(facts, node, verdicts)
     machine = next((one.machine.value for one in facts.seen if one.name == node), None)
     if machine is None:
-        raise Refused(f"since when {node} runs was not seen")
+        raise Refused(f"the boot ID of {node} could not be read")
     return Turn(found, machine.boot_id, checks.in_maintenance(facts, node=node).met)

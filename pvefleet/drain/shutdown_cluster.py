@@ -18,6 +18,7 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.status import GuestState
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import count, listed
 from pvefleet.drain import autostart, ceph_steps, site_checks, site_steps
 from pvefleet.drain.ceph_steps import CephBefore
@@ -101,11 +102,11 @@ class ShutdownCluster(Procedure[Premise]):
     @property
     def summary(self) -> str:
         """What it does."""
-        return "shut down every guest and switch every node off"
+        return "shut down all guests and power off all nodes"
 
     def summary_of(self, premise: Premise) -> str:
         """Return the same with numbers."""
-        return f"shut down {count(len(premise.guests), 'guest')} and switch {count(len(premise.boots), 'node')} off"
+        return f"shut down {count(len(premise.guests), 'guest')} and power off {count(len(premise.boots), 'node')}"
 
     def asks(self, premise: Premise) -> str:
         """Return the cluster's name: nobody who is away can switch it on again."""
@@ -113,34 +114,36 @@ class ShutdownCluster(Procedure[Premise]):
 
     def told(self, premise: Premise) -> tuple[str, ...]:
         """Return how it comes back."""
-        first = f"{listed(premise.monitors)} first, with Ceph's monitors; " if premise.monitors else ""
-        return (f"to have it back, switch the nodes on: {first}then: {self.next_command}",)
+        first = f" (first the Ceph monitor nodes: {listed(premise.monitors)})" if premise.monitors else ""
+        return (f"to start the cluster again, power on the nodes{first} and run: {self.next_command}",)
 
     @property
     def next_command(self) -> str:
         """What brings it back."""
-        return "fab cluster.start"
+        return f"{PROGRAM} cluster.start"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what speaks against it."""
         view = ha_view(facts, membership(facts))
         for node in facts.nodes:
             if not node.read:
-                yield SITE_NODE_SILENT.finding(node.name, f"{node.name} does not answer")
+                yield SITE_NODE_SILENT.finding(node.name, f"{node.name} is unreachable")
             tasks = node.marks.tasks.value if node.marks else None
             if busy := sorted({task.upid.type for task in tasks or () if task.upid.type not in CONSOLES}):
-                yield SITE_AT_WORK.finding(node.name, f"on {node.name} there still works: {', '.join(busy)}")
+                yield SITE_AT_WORK.finding(node.name, f"tasks are still running on {node.name}: {', '.join(busy)}")
         if view.manager and view.manager.disarm and view.manager.disarm.mode != "ignore":
-            yield SITE_HA_FROZEN.finding(facts.cluster or "cluster", "the guests of HA are frozen")
+            message = "HA is disarmed in freeze mode, so the HA guests cannot be shut down"
+            yield SITE_HA_FROZEN.finding(facts.cluster or "cluster", message)
         ceph = next((node.name for node in facts.seen if ceph_health.runs_on(facts, node.name)), "")
         if ceph and not (verdict := ceph_health.well(facts)).met:
             yield SITE_CEPH_UNWELL.finding((*ceph_health.monitor_nodes(facts), ceph)[0], verdict.why)
         for guest in _running(facts):
             if guest.lock and guest.at_work is False:
-                yield SITE_GUEST_LOCKED.finding(str(guest.vmid), f"guest {guest.vmid} is locked ({guest.lock})")
+                message = f"guest {guest.vmid} is locked ({guest.lock}) and cannot be shut down"
+                yield SITE_GUEST_LOCKED.finding(str(guest.vmid), message)
         for service in view.services.values():
             if service.state == "error":
-                yield SITE_HA_GAVE_UP.finding(service.sid, f"HA has given {service.sid} up")
+                yield SITE_HA_GAVE_UP.finding(service.sid, f"HA resource {service.sid} is in the error state")
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return the guests that are shut down, the first ones first."""
@@ -157,13 +160,16 @@ class ShutdownCluster(Procedure[Premise]):
         boots = {node.name: node.machine.value.boot_id for node in facts.seen if node.machine.value}
         unknown = next((node.name for node in facts.seen if node.name not in boots), "")
         if unknown or not boots:
-            raise Refused(f"since when {unknown or 'any node'} runs was not seen")
+            raise Refused(f"the boot ID could not be read on {unknown or 'any node'}")
         if not guest_inventory(facts).known:
-            raise Refused("which guests there are was not read")
+            raise Refused("the guest list could not be read")
         ha = DisarmHa("ignore").premise(facts)
         disarms = ha.used and not ha.disarmed
         if disarms and not ha.through:
-            raise Refused("/etc/pve takes writes on no node: HA cannot be disarmed, and would reset nodes")
+            raise Refused(
+                "cannot disarm HA because pmxcfs (/etc/pve) is not writable on any node; armed watchdogs would reset "
+                "the nodes during the shutdown"
+            )
         monitors = ceph_health.monitor_nodes(facts)
         return Premise(
             cluster=facts.cluster,

@@ -11,6 +11,7 @@ from pvefleet.cluster import ceph_health, cluster_health
 from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.drain import ceph_steps, checks, going_down, node_steps, stop_steps
 from pvefleet.drain.emptying import READS, Emptied, emptied, plan_rows
 from pvefleet.drain.guest_verdicts import Wish, guest_verdicts
@@ -41,7 +42,7 @@ class Shutdown(Procedure[Emptied]):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"empty {self.node} and switch it off"
+        return f"drain and power off {self.node}"
 
     @property
     def wish(self) -> Wish:
@@ -61,7 +62,9 @@ class Shutdown(Procedure[Emptied]):
     @property
     def afterwards(self) -> tuple[str, ...]:
         """How it gets back what was there."""
-        return (f"{self.node} stays in maintenance; once it is on again: fab node.undrain {self.node}",)
+        return (
+            f"{self.node} stays in maintenance mode; after you power it on, run: {PROGRAM} node.undrain {self.node}",
+        )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what speaks against it."""
@@ -97,13 +100,13 @@ class Shutdown(Procedure[Emptied]):
     def measured(self, premise: Emptied, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
         """Return that ``noout`` stays, where it was set for this."""
         return tuple(
-            f"{one.message}: {one.fix}" for one in ceph_health.standing_findings(observe(ceph_steps.BACK_READS))
+            f"{one.message}. {one.fix}" for one in ceph_health.standing_findings(observe(ceph_steps.BACK_READS))
         )
 
     def _off(self, premise: Emptied) -> Step:
         return Step(
             id=f"off/{self.node}",
-            title=f"shut {self.node} down",
+            title=f"shut down {self.node}",
             reads=frozenset({Section.HA, Section.GUESTS, Section.GUEST_MARKS}),
             gate_reads=ceph_steps.READS | guest_state.READS,
             gate=(

@@ -30,9 +30,9 @@ def went_off(facts: ClusterFacts, *, nodes: Collection[str], boots: Boots) -> Ve
         if node is None:
             viewers = membership(facts).seen_by(name)
             if viewers:
-                return unmet(f"{name} does not answer, and is still a member for {viewers[0]}")
+                return unmet(f"{name} is unreachable but still in the corosync membership of {viewers[0]}")
         elif node.machine.value is None or node.machine.value.boot_id == boots[name]:
-            return unmet(f"{name} still answers")
+            return unmet(f"{name} is still reachable")
     return MET
 
 
@@ -44,7 +44,7 @@ def before_off(facts: ClusterFacts, *, checks: tuple[Check, ...], nodes: Collect
 def all_answer(facts: ClusterFacts, *, nodes: Collection[str]) -> Verdict:
     """Does every one of these nodes answer? What runs on one that does not is not known."""
     away = next((name for name in nodes if _node(facts, name) is None), "")
-    return unmet(f"{away} does not answer") if away else MET
+    return unmet(f"{away} is unreachable") if away else MET
 
 
 def nothing_runs(facts: ClusterFacts, *, nodes: Collection[str], boots: Boots) -> Verdict:
@@ -71,7 +71,7 @@ def shut_down(facts: ClusterFacts, *, guests: Sequence[SiteGuest], boots: Boots)
             continue
         runs = _runs(facts, guest)
         if runs is None:
-            return unmet(f"what runs on {guest.node} was not seen")
+            return unmet(f"the running guests on {guest.node} could not be read")
         if not runs:
             continue
         task = task_on(facts, node=guest.node, task=f"guest-{guest.vmid}")
@@ -89,10 +89,10 @@ def nobody_at_work(facts: ClusterFacts, *, guests: Sequence[SiteGuest]) -> Verdi
     for guest in guests:
         node = _node(facts, guest.node)
         if node is None or node.detached is None or node.detached.value is None:
-            return unmet(f"it was not seen what still runs on {guest.node}")
+            return unmet(f"the background tasks on {guest.node} could not be read")
         task = task_on(facts, node=guest.node, task=f"guest-{guest.vmid}")
         if task is not None and task.runs:
-            return unmet(f"an earlier attempt still works on {called(guest)}")
+            return unmet(f"a task from an earlier attempt is still running for {called(guest)}")
     return MET
 
 
@@ -111,12 +111,12 @@ def _running(facts: ClusterFacts, guests: Sequence[SiteGuest], key: str, *, stri
     for guest in guests:
         runs = _runs(facts, guest)
         if runs is None:
-            return unmet(f"what runs on {guest.node} was not seen")
+            return unmet(f"the running guests on {guest.node} could not be read")
         if runs:
             continue
         task = task_on(facts, node=guest.node, task=start_task(guest, key))
         if task is not None and task.failure:
-            failed.append(f"{called(guest)} does not start: {task.failure}")
+            failed.append(f"{called(guest)} failed to start: {task.failure}")
         else:
             waiting.append(guest.vmid)
     if waiting:
@@ -139,18 +139,21 @@ def together(facts: ClusterFacts, *, but: Collection[str] = ()) -> Verdict:
     members = membership(facts)
     everyone = {peer.nodeid for peer in members.peers if peer.name not in but}
     if not everyone:
-        return unmet("no corosync.conf was read")
+        return unmet("corosync.conf could not be read on any node")
     for peer in members.peers:
         if peer.name in but:
             continue
         node = _node(facts, peer.name)
         if node is None:
-            return unmet(f"{peer.name} does not answer yet")
+            return unmet(f"{peer.name} is not reachable yet")
         status = node.quorum.value
         away = sorted(everyone - {one.nodeid for one in status.members}) if status else []
-        if status is None or away or not status.quorate:
-            lacks = f"does not see {members.name_of(away[0])} yet" if away else "has no quorum yet"
-            return unmet(f"{peer.name} {lacks if status else 'has no corosync yet'}")
+        if status is None:
+            return unmet(f"corosync on {peer.name} is not responding yet")
+        if away:
+            return unmet(f"{members.name_of(away[0])} is not in the corosync membership of {peer.name} yet")
+        if not status.quorate:
+            return unmet(f"{peer.name} is not quorate yet")
         writable = cluster_health.pmxcfs_writable(facts, node=peer.name)
         if not writable.met:
             return writable

@@ -12,6 +12,7 @@ from pvefleet.app.power_on import power
 from pvefleet.app.runs import resume_run
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.core.errors import PvefleetError, Refused, UsageError
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import duration, listed
 from pvefleet.drain import site_checks
 from pvefleet.drain.shutdown_cluster import Premise, ShutdownCluster
@@ -43,7 +44,7 @@ def start(fleet: Fleet, minutes: str, options: ChangeOptions) -> PlanReport | Ru
     """Wait for the nodes, so many *minutes* at most, and start what ran before the last shutdown."""
     _require_whole(fleet, "cluster.start", "node.undrain")
     if not minutes.isdecimal():
-        raise UsageError(f"--wait takes minutes, not {minutes!r}")
+        raise UsageError(f"--wait requires a whole number of minutes, not {minutes!r}")
     known = copies.look(site_of(fleet))
     recorded = last_shutdown(known.runs)
     if away := _missed([name for name, _ in known.unread], recorded, options):
@@ -58,7 +59,7 @@ def start(fleet: Fleet, minutes: str, options: ChangeOptions) -> PlanReport | Ru
 def _require_whole(fleet: Fleet, task: str, single: str) -> None:
     if set(fleet.targets) != set(fleet.entries):
         node = fleet.targets[0].name
-        raise UsageError(f"{task} is about the whole cluster", hint=f"for one node: fab {single} {node}")
+        raise UsageError(f"{task} applies to the whole cluster", hint=f"for a single node: {PROGRAM} {single} {node}")
 
 
 def last_shutdown(known: Iterable[KnownRun]) -> Recorded | None:
@@ -108,19 +109,19 @@ def _wait(fleet: Fleet, away: Sequence[str], last: Recorded | None, seconds: flo
     monitors = last[1].monitors if last else ()
     away = sorted(away, key=lambda name: name not in monitors)
     first, others = [one for one in away if one in monitors], [one for one in away if one not in monitors]
-    order = f"{listed(first)} first, with Ceph's monitors, then {listed(others)}" if first and others else listed(away)
+    order = f"{listed(first)} (Ceph monitors) first, then {listed(others)}" if first and others else listed(away)
     environment = fleet.environment
     if options.plan or not (options.yes or environment.interactive):
-        raise Refused(f"nothing was changed: no answer from {listed(away)}", hint=f"switch on {order}")
+        raise Refused(f"cannot reach {listed(away)}; no changes were made", hint=f"power on {order}")
     left = _switch_on(fleet, away, last, options)
-    by_hand = f"switch on {order if len(left) == len(away) else listed(left)}; " if left else ""
-    present_aside(f"{by_hand}{listed(away)} waited for, {duration(seconds)} at most")
+    by_hand = f"power on {order if len(left) == len(away) else listed(left)} now; " if left else ""
+    present_aside(f"{by_hand}waiting up to {duration(seconds)} for {listed(away)}")
     end = environment.monotonic() + seconds
     while away:
         if environment.monotonic() >= end:
             raise Refused(
-                f"nothing was changed: no answer from {listed(away)}",
-                hint=f"to go on without: --accept {SITE_NODE_SILENT}:{away[0]}=REASON",
+                f"timed out waiting for {listed(away)}; no changes were made",
+                hint=f"to continue without {away[0]}, add --accept {SITE_NODE_SILENT}:{away[0]}=REASON",
             )
         environment.pause(_PAUSE)
         there = {node.name for node in fleet.facts().seen}
@@ -138,17 +139,17 @@ def _switch_on(fleet: Fleet, away: Sequence[str], last: Recorded | None, options
     able = [name for name in away if entries[name].bmc is not None]
     if not able:
         return list(away)
-    consent(f"Switch on {listed(able)} by BMC?", yes=options.yes, environment=fleet.environment)
+    consent(f"Power on {listed(able)} through the BMC?", yes=options.yes, environment=fleet.environment)
     vouched = last[0].header.id if last and len(away) == len(entries) else ""
     left = [name for name in away if name not in able]
     for name in able:
         one, doubt = replace(fleet, targets=(entries[name],), named=True), f"{EXPECTED_VOTES_SET_BY_HAND}:{name}"
         try:
             refusals = power(one, "on", confirm="", plan=True).refusals if vouched else ()
-            accept = [f"{doubt}=run {vouched} has switched all nodes off"] if doubt in refusals else []
+            accept = [f"{doubt}=run {vouched} powered off all nodes"] if doubt in refusals else []
             power(one, "on", confirm=name, plan=False, accept=accept)
         except PvefleetError as error:
-            present_aside(f"{name} was not switched on: {error.message}")
+            present_aside(f"could not power on {name}: {error.message}")
             left.append(name)
     return left
 

@@ -49,7 +49,7 @@ timeout 5 rmdir {CLUSTER_LOCK}
 
 
 # Who sees the last node go off can tell no other one: it has the run's end in its own journal.
-_END = Entry(0, 10**6, "AT", "", RunState.DONE, "the last node went off").line.replace(":0,", ":'$epoch',", 1)
+_END = Entry(0, 10**6, "AT", "", RunState.DONE, "all nodes powered off").line.replace(":0,", ":'$epoch',", 1)
 _CLOSE = f"""\
 IFS='\t' read -r run epoch _ <{BASE}/lease || exit 0
 echo '{_END}' | sed "s/AT/$(date -u +%FT%TZ)/" >>"{BASE}/runs/$run/journal"
@@ -136,7 +136,7 @@ def idle_step(boots: Boots) -> Step:
     )
     return Step(
         id="idle",
-        title="see every node answer, and run nothing",
+        title="verify that all nodes are reachable and no guest or task is running",
         reads=OFF_READS,
         gate=idle,
         patience=_TASKS_END,
@@ -158,10 +158,11 @@ def off_step(name: str, nodes: Sequence[str], left: Sequence[str], boots: Boots)
     """
     stay = tuple(node for node in left if node not in nodes)
     all_there = (partial(site_checks.all_answer, nodes=stay),) if len(left) == len(boots) else ()
-    end = Command(nodes[-1], ("/bin/sh", "-c", _CLOSE, "pvefleet-close"), _SECONDS, note="note the end of the run")
+    note = "record the end of the run in its journal"
+    end = Command(nodes[-1], ("/bin/sh", "-c", _CLOSE, "pvefleet-close"), _SECONDS, note=note)
     return Step(
         id=f"off/{name}",
-        title=f"switch {listed(nodes)} off",
+        title=f"power off {listed(nodes)}",
         reads=OFF_READS,
         gate=(
             *all_there,
@@ -185,7 +186,7 @@ def together_step(away: Sequence[str]) -> Step:
     """Return the step that waits for the nodes, *away* left out: members, linked, with a writable /etc/pve."""
     return Step(
         id="together",
-        title="see the nodes come together: quorum, links, /etc/pve",
+        title="wait for quorum, the corosync links and a writable /etc/pve",
         gate=(),
         act=(),
         done=(partial(site_checks.together, but=away),),

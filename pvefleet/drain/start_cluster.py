@@ -17,6 +17,7 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.status import GuestState
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import count
 from pvefleet.drain import autostart, ceph_steps, site_checks, site_steps
 from pvefleet.drain.ceph_steps import CephBefore
@@ -94,21 +95,24 @@ class StartCluster(Procedure[Premise]):
     def summary(self) -> str:
         """What it does."""
         if self.ran is None:
-            return "start what is to start with its node"
-        return f"start what ran before the cluster went off{self.since and f' at {self.since}'}"
+            return "start the guests that have onboot enabled"
+        return f"start the guests that were running before the cluster shutdown{self.since and f' at {self.since}'}"
 
     @property
     def idle(self) -> str:
         """Why nothing has to be done."""
-        return "the nodes are together, every guest runs that did before, and HA is as it was"
+        return (
+            "the cluster is quorate, all guests that were running before are running, and HA is in its previous state"
+        )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield who is not there, and that nobody knows what ran."""
         for node in facts.nodes:
             if not node.read:
-                yield SITE_NODE_SILENT.finding(node.name, f"{node.name} does not answer")
+                yield SITE_NODE_SILENT.finding(node.name, f"{node.name} is unreachable")
         if self.ran is None:
-            yield SITE_NOT_RECORDED.finding(facts.cluster or "cluster", "no shutdown of this cluster is recorded")
+            message = "no cluster.shutdown run is recorded, so only guests with onboot enabled are started"
+            yield SITE_NOT_RECORDED.finding(facts.cluster or "cluster", message)
 
     @property
     def _away(self) -> tuple[str, ...]:
@@ -125,9 +129,9 @@ class StartCluster(Procedure[Premise]):
             there = places.get(guest.vmid)
             why = how = ""
             if there is None:
-                why = "it does not exist any more"
+                why = "the guest no longer exists"
             elif there.node != guest.node and guest.vmid not in managed:
-                why = f"somebody has moved it to {there.node} since"
+                why = f"the guest was moved to {there.node} after the shutdown"
             elif there.state is GuestState.RUNNING:
                 how = "runs already"
             else:
@@ -139,7 +143,7 @@ class StartCluster(Procedure[Premise]):
         """Return who is started by whom. Who runs already is no part of it: that changes while nodes boot."""
         inventory = guest_inventory(facts)
         if not inventory.known:
-            raise Refused("which guests there are was not read", hint="fab cluster.status")
+            raise Refused("the guest list could not be read", hint=f"{PROGRAM} cluster.status")
         ha = ArmHa().premise(facts)
         places, managed = {one.vmid: one.node for one in inventory.guests}, self._managed(facts)
         there = [
@@ -194,7 +198,7 @@ class StartCluster(Procedure[Premise]):
             return
         yield Step(
             id="ceph",
-            title="see Ceph's monitors in quorum and its OSDs up",
+            title="wait for the Ceph monitor quorum and for the OSDs to come up",
             reads=ceph_steps.BACK_READS,
             gate=(),
             act=(),
@@ -218,7 +222,7 @@ class StartCluster(Procedure[Premise]):
             promises = tuple(GuestPromise(guest.vmid, guest.type, True) for guest in every)
             yield Step(
                 id="all",
-                title=f"see {count(len(every), 'guest')} run that ran before",
+                title=f"verify that {count(len(every), 'guest')} {'is' if len(every) == 1 else 'are'} running again",
                 reads=site_steps.GUEST_READS | guest_state.READS,
                 gate=(),
                 act=(),

@@ -38,7 +38,7 @@ class StartGroup:
     @property
     def shown(self) -> str:
         """What a plan calls them, behind their number."""
-        return "without an order" if self.name == _WITHOUT else f"of order {self.name}"
+        return "without a startup order" if self.name == _WITHOUT else f"with startup order {self.name}"
 
 
 def start_groups(guests: Iterable[SiteGuest]) -> tuple[StartGroup, ...]:

@@ -14,6 +14,7 @@ from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster.ha_view import ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import duration
 from pvefleet.drain.checks import holds_or_left
 from pvefleet.drain.emptying import Emptied
@@ -46,7 +47,7 @@ def stop_steps(guest: StoppedGuest, emptied: Emptied) -> tuple[Step, ...]:
     start = start_step(guest, node, through)
     shutdown = Step(
         id=f"stop/{guest.vmid}",
-        title=f"shut {place.shown} down without force, within {duration(timeout)}",
+        title=f"shut down {place.shown} gracefully (timeout {duration(timeout)})",
         reads=_READS,
         gate=(partial(detached.idle, node=node, task=place.task),),
         act=(place.command("shutdown", "--timeout", str(timeout), most=_MAX_PARALLEL),),
@@ -67,10 +68,11 @@ def _ha_stop_steps(guest: StoppedGuest, place: PlacedGuest, shutdown: Step, thro
         return (partial(_holds_or_stopped, checks=checks, sid=sid, node=node, vmid=vmid),)
 
     restore = replace(
-        _set_state(guest, STARTED, through, f"manage/{vmid}", f"return {sid} to HA"),
+        _set_state(guest, STARTED, through, f"manage/{vmid}", f"return {sid} to HA management"),
         done=(partial(_is_not_ignored, sid=sid),),
     )
-    ignore = _set_state(guest, IGNORED, through, f"ignore/{vmid}", f"set {sid} to ignored, so that HA cannot force it")
+    title = f"set the HA state of {sid} to ignored, so that HA cannot force-stop it"
+    ignore = _set_state(guest, IGNORED, through, f"ignore/{vmid}", title)
     yield replace(
         ignore,
         gate=(*ignore.gate, partial(ha_orders.carries_out, sid=sid)),
@@ -92,7 +94,7 @@ def _ha_stop_steps(guest: StoppedGuest, place: PlacedGuest, shutdown: Step, thro
         done=unless_stopped_or_left(shutdown.done),
         undo=restore,
     )
-    stop = _set_state(guest, STOPPED, through, f"stop/{vmid}", f"set {sid} to stopped")
+    stop = _set_state(guest, STOPPED, through, f"stop/{vmid}", f"set the HA state of {sid} to stopped")
     yield replace(
         stop,
         gate_reads=frozenset({Section.GUESTS}),
@@ -138,10 +140,10 @@ def recovery(emptied: Iterable[Emptied], acted: Collection[str]) -> tuple[tuple[
             and not any(f"{verb}/{guest.vmid}" in acted for verb in ("start", "manage"))
         ]
         if stopped:
-            command = f"fab node.undrain {premise.node}"
+            command = f"{PROGRAM} node.undrain {premise.node}"
             notes.append(
                 f"this run has shut down, or tried to shut down, {', '.join(stopped)} on {premise.node}. "
-                f"Once the run is closed, {command} starts stopped guests and restores their HA state."
+                f"After you abort the run, start the stopped guests and restore their HA state: {command}"
             )
     return tuple(notes), command
 
@@ -190,4 +192,4 @@ def _runs(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
     found = seen.guest_processes.value if seen and seen.guest_processes else None
     if found is None:
         return unmet(f"the running guests of {node} could not be read")
-    return MET if vmid in found.vms | found.containers else unmet(f"guest {vmid} does not run yet")
+    return MET if vmid in found.vms | found.containers else unmet(f"guest {vmid} is not running yet")

@@ -17,6 +17,7 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.verdict import Verdict, lost
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.drain import ceph_steps, checks, node_steps, stop_steps
 from pvefleet.drain.emptying import READS, fails_back
 from pvefleet.drain.guest_verdicts import StoppedGuest
@@ -105,7 +106,7 @@ class Undrain(Procedure[Returned]):
     @property
     def summary(self) -> str:
         """The first line of the plan."""
-        return f"give {self.node} its guests back"
+        return f"return {self.node} to service and bring back its guests"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the blockers: HA takes no orders, or a source that a migration depends on was not read."""
@@ -133,10 +134,10 @@ class Undrain(Procedure[Returned]):
     def premise(self, facts: ClusterFacts) -> Returned:
         """Return the guests to migrate, start and verify."""
         if not (member := takeover.has_quorum(facts, node=self.node)).met:
-            raise Refused(member.why, hint="fab cluster.status")
+            raise Refused(member.why, hint=f"{PROGRAM} cluster.status")
         inventory, view = guest_inventory(facts), ha_view(facts, membership(facts))
         if not inventory.known or view.resources is None:
-            raise Refused("the guest list or the HA configuration could not be read", hint="fab cluster.status")
+            raise Refused("the guest list or the HA configuration could not be read", hint=f"{PROGRAM} cluster.status")
         outlook = self._outlook(facts)
         going = outlook.plan.migrations
         # A drain that failed midway may have left an HA resource ignored, and the guest may have moved since.
@@ -169,8 +170,8 @@ class Undrain(Procedure[Returned]):
 
     def recovery(self, premise: Returned, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:  # noqa: ARG002
         """Point to the next undrain, which finishes the job."""
-        note = f"not all guests may be back on {self.node}. Fix the cause, then run node.undrain again."
-        return (note,), f"fab node.undrain {self.node}"
+        note = f"some guests may not be back on {self.node}. Fix the cause, then run node.undrain again."
+        return (note,), f"{PROGRAM} node.undrain {self.node}"
 
     def _lanes(self, premise: Returned) -> Iterator[Lane]:
         """Yield the end of the maintenance with the starts of HA guests, and a lane for each other guest."""
@@ -198,7 +199,7 @@ class Undrain(Procedure[Returned]):
         decided = {guest.vmid for guest in by_ha} | staying.keys()
         failed = {int(service.sid.partition(":")[2]) for service in view.services.values() if service.state == "error"}
         blocked = {
-            vmid: f"its HA resource is in the error state. To recover it: fab ha.recover {vmid}"
+            vmid: f"the HA resource is in the error state. To recover it: {PROGRAM} ha.recover {vmid}"
             for vmid in self.evacuated
             if vmid in failed and vmid in elsewhere
         }
@@ -210,7 +211,7 @@ class Undrain(Procedure[Returned]):
                 continue
             order = MoveOrder(MIGRATE, sid(guest), self.node)
             if guest.node != taker:
-                staying[vmid] = f"somebody has moved it to {guest.node} since"
+                staying[vmid] = f"the guest was moved to {guest.node} after the drain"
             elif in_service and sid(guest) in view.services and (objection := order.objection(facts, {})):
                 staying[vmid] = objection
             else:
@@ -220,7 +221,7 @@ class Undrain(Procedure[Returned]):
             plan = migration_plan(facts, ",".join(wanted), self.node, MigrationMode.MIGRATE, with_ha=in_service)
         blocked |= {guest.vmid: guest.why for guest in plan.staying}
         blocked |= {
-            copy.guest.vmid: f"its disks are missing on {copy.source}: fab guest.failback --to {self.node} --plan"
+            copy.guest.vmid: f"the guest's disks are missing on {copy.source}: {PROGRAM} guest.failback --to {self.node} --plan"
             for copy in plan.from_copies
         }
         return _Outlook(plan, by_ha, blocked, staying)
@@ -239,8 +240,8 @@ class Undrain(Procedure[Returned]):
             if outcome.runs and outcome.target == self.node:
                 returning.append(guest)
             elif outcome.runs:
-                cause = "its HA rules prefer that node" if sid(guest) in failback else "failback is off"
-                staying[guest.vmid] = f"HA keeps it on {outcome.target or guest.node}, because {cause}"
+                cause = "its HA rules prefer that node" if sid(guest) in failback else "failback is disabled"
+                staying[guest.vmid] = f"HA keeps the guest on {outcome.target or guest.node} because {cause}"
         return tuple(returning), staying
 
 
@@ -248,7 +249,7 @@ def _blocked_step(vmid: int, node: str, why: str) -> Step:
     """Return a step that fails unless the guest has returned by other means, so that the run does not count as done."""
     return Step(
         id=f"return/{vmid}",
-        title=f"bring guest {vmid} back to {node}",
+        title=f"migrate guest {vmid} back to {node}",
         gate=(partial(_is_blocked, why=why),),
         act=(),
         done=(partial(takeover.still_on, node=node, vmids=(vmid,)),),

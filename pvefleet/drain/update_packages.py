@@ -13,6 +13,7 @@ from parsers.apt_get_s import PackageChange, Upgrade
 from pvefleet.cluster import cluster_health, detached_tasks
 from pvefleet.cluster.verdict import MET, Check, Verdict, lost, unmet
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.versions import numbers
 from pvefleet.core.words import count
 from pvefleet.drain import checks
@@ -63,7 +64,7 @@ _UPGRADE = f"""{_COMMON}\
 apt-get -q -y -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=600 \\
   -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold dist-upgrade || failed
 apt-get -s dist-upgrade | grep -q '^0 upgraded, 0 newly installed, 0 to remove ' || {{
-  echo "apt has ended, and there are still packages that it would change"
+  echo "apt-get dist-upgrade finished, but package changes are still pending"
   exit 1
 }}
 over
@@ -90,14 +91,14 @@ def findings(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[Finding]:
             yield UPGRADE_IS_MAJOR.finding(node.name, _other_release(node.name, major))
         elif upgrade.removals:
             names = [one.name for one in upgrade.removals]
-            yield PACKAGES_GO.finding(node.name, f"an upgrade of {node.name} removes {_named(names)}")
+            yield PACKAGES_GO.finding(node.name, f"an upgrade of {node.name} would remove {_named(names)}")
 
 
 def allowed(facts: ClusterFacts, *, node: str) -> Verdict:
     """May the node's packages be upgraded: is none half installed, and does Proxmox VE stay, in its release?"""
     seen, state = next((one for one in facts.seen if one.name == node), None), _state(facts, node)
     if seen is None or state is None:
-        return unmet(f"how far the packages of {node} are was not seen")
+        return unmet(f"the package status of {node} could not be read")
     if state.half_done:
         return lost(_mended(node, state))
     upgrade = seen.upgrade.value if seen.upgrade else None
@@ -120,17 +121,17 @@ def _lists_are_new(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
     if not any(one.name == node for one in facts.seen):
         return MET
     found = lists_read(facts, node)
-    return MET if found is not None and found >= number else unmet(f"the package lists of {node} are not read yet")
+    return MET if found is not None and found >= number else unmet(f"apt-get update has not finished on {node}")
 
 
 def upgraded(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
     """Were all packages upgraded by the lists with that *number*, with none half installed?"""
     state = _state(facts, node)
     if state is None:
-        return unmet(f"how far the packages of {node} are was not seen")
+        return unmet(f"the package status of {node} could not be read")
     if state.half_done:
         return unmet(_half_done(node, state))
-    return MET if state.upgraded >= number else unmet(f"the packages of {node} are not upgraded yet")
+    return MET if state.upgraded >= number else unmet(f"the package upgrade has not finished on {node}")
 
 
 def _went_through(facts: ClusterFacts, *, node: str, task: str, done: Check) -> Verdict:
@@ -151,15 +152,18 @@ def kept_files(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[str]:
     for node in nodes:
         state = _state(facts, node)
         if state is None:
-            yield f"which configuration files were kept on {node} was not seen: *.dpkg-dist stands beside each"
+            yield f"could not check which modified configuration files were kept on {node}; look for *.dpkg-dist files"
         elif state.kept:
-            yield f"{node} keeps its own {', '.join(state.kept)}; the package's stands beside it as .dpkg-dist"
+            yield (
+                f"{node} kept its modified {', '.join(state.kept)}; the package's version was saved with the suffix "
+                ".dpkg-dist"
+            )
 
 
 def what_apt_said(verb: str, nodes: tuple[str, ...]) -> tuple[str, ...]:
     """Return how to read all that apt has said in a step that begins with this *verb*; nothing where it is not ours."""
     task = {"lists": LISTS, "upgrade": UPGRADE}.get(verb)
-    return (f"all that apt has said: fab -H {','.join(nodes)} cluster.exec -- cat {_log(task)}",) if task else ()
+    return (f"show the full apt log: {PROGRAM} -H {','.join(nodes)} cluster.exec -- cat {_log(task)}",) if task else ()
 
 
 def lists_step(since: Mapping[str, int]) -> Step:
@@ -167,7 +171,7 @@ def lists_step(since: Mapping[str, int]) -> Step:
     nodes = tuple(since)
     return Step(
         id="lists",
-        title=f"read the package lists anew on {', '.join(nodes)}, and see what an upgrade would do",
+        title=f"run apt-get update on {', '.join(nodes)} and simulate the upgrade",
         reads=READS,
         gate=tuple(partial(detached_tasks.idle, node=node, task=LISTS) for node in nodes),
         act=tuple(_read_lists(node, number + 1) for node, number in since.items()),
@@ -188,7 +192,7 @@ def upgrade_steps(node: str, since: int, patience: float) -> Iterator[Step]:
     number = since + 2
     yield Step(
         id=f"lists/{node}",
-        title=f"read the package lists of {node} anew",
+        title=f"run apt-get update on {node}",
         reads=frozenset({Section.PACKAGES, Section.TASKS}),
         gate=(partial(detached_tasks.idle, node=node, task=LISTS),),
         act=(_read_lists(node, number),),
@@ -199,7 +203,7 @@ def upgrade_steps(node: str, since: int, patience: float) -> Iterator[Step]:
     )
     yield Step(
         id=f"upgrade/{node}",
-        title=f"upgrade the packages of {node}",
+        title=f"upgrade the packages on {node}",
         reads=frozenset({Section.PACKAGES, Section.TASKS}),
         gate_reads=frozenset({Section.UPGRADE, Section.HA, Section.GUESTS, Section.GUEST_MARKS}),
         gate=(
@@ -215,7 +219,7 @@ def upgrade_steps(node: str, since: int, patience: float) -> Iterator[Step]:
                 UPGRADE,
                 ("/bin/sh", "-c", _UPGRADE, "pvefleet-upgrade", _log(UPGRADE), str(number), UPGRADED),
                 seconds=_UPGRADE_SECONDS,
-                note="apt-get dist-upgrade, without questions; changed configuration files stay",
+                note="apt-get dist-upgrade (non-interactive; keeps modified configuration files)",
             ),
         ),
         done=(partial(upgraded, node=node, number=number),),
@@ -263,22 +267,20 @@ def _release(version: str) -> tuple[int, ...]:
 
 
 def _other_release(node: str, change: PackageChange) -> str:
-    return f"an upgrade of {node} would bring another major release: {change.name} {change.old} to {change.new}"
+    return f"an upgrade of {node} would change the major release: {change.name} {change.old} to {change.new}"
 
 
 def _half_done(node: str, state: PackageState) -> str:
-    return f"packages are half installed on {node}: {_named(state.half_done)}"
+    return f"packages are only partially installed on {node}: {_named(state.half_done)}"
 
 
 def _mended(node: str, state: PackageState) -> str:
-    return f"{_half_done(node, state)}; on {node}: {_MENDS}"
+    return f"{_half_done(node, state)}; complete the installation on {node}: {_MENDS}"
 
 
 def _unknown(node: NodeFacts) -> str:
     problem = node.upgrade.problem if node.upgrade else None
-    return (
-        f"what an upgrade of {node.name} would do is not known: {problem.message if problem else 'apt was not asked'}"
-    )
+    return f"could not simulate the upgrade of {node.name}: {problem.message if problem else 'apt was not run'}"
 
 
 def _named(names: tuple[str, ...] | list[str]) -> str:

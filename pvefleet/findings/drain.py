@@ -41,7 +41,7 @@ STANDS_ON_NODE = Kind(
     "DRN-E-0005",
     "the command is running on the node that it would shut down",
     "The command would stop with the node and could not verify the result.",
-    "Run the command on another node or on a workstation: `pvefleet node.reboot {subject}`",
+    "Run the command on another node or on a workstation: `pvefleet node.shutdown {subject}`",
 )
 
 GUESTS_GO_ALONG = Kind(
