@@ -1,4 +1,4 @@
-"""Virtual machines and containers, also of lost nodes."""
+"""VMs and containers, including those of failed nodes."""
 
 from pvefleet.app.task import fleet
 
@@ -9,22 +9,21 @@ from pvefleet.app.task import fleet
     names=("guests",),
     reads=True,
     local=True,
-    help={"guests": "Which guests: 100,200-220,web*,@node-X,@tag-X,@pool-X,@running,@stopped; a leading - excludes."},
+    help={"guests": "Guests to list: 100,200-220,web*,@node-X,@tag-X,@pool-X,@running,@stopped. A leading - excludes."},
 )
 def list_(c, guests="@all"):
-    """List all guests, also those of dead nodes.
+    """List guests, including those of failed nodes.
 
-    State, memory, cores, tags, pool, lock, snapshots. From the configuration
-    files and the nodes' own lists; needs neither the API nor quorum. The state of
-    a guest whose node was not read is unknown, never stopped. -H narrows the list
-    to the guests of its nodes.
-    Exit codes: 0 all was seen, 2 a selector that is wrong or matches nothing, 4
-    warnings, 5 critical, 11 no node could be read, 13 something was not
-    understood.
+    Shows state, memory, cores, tags, pool, lock and snapshots. Reads the
+    configuration files and each node's own guest list, so it needs neither the
+    API nor quorum. A guest on an unreachable node is shown as unknown, never as
+    stopped. -H limits the list to the guests on the given nodes.
+    Exit codes: 0 OK, 2 the selector is invalid or matches no guest, 4 warnings,
+    5 critical, 11 no node reachable, 13 unparsable output.
 
-      fab guest.list
-      fab guest.list 100-120,web*,-@node-pve03
-      fab guest.list @tag-prod,-@running --json
+      pvefleet guest.list
+      pvefleet guest.list 100-120,web*,-@node-pve03
+      pvefleet guest.list @tag-prod,-@running --json
     """
     from pvefleet.snapshots.lists_command import list_guests
 
@@ -37,51 +36,53 @@ def list_(c, guests="@all"):
     iterable=("off",),
     help={
         "lost": "The node that is down.",
-        "to": "The only node that may take its guests; without it each goes to where its newest copy is.",
-        "guests": "Which of its guests: 100,200-220,web*,@tag-X,@pool-X; a leading - excludes.",
-        "start": "Which of them are started: onboot (those that start with their node), all, none.",
-        "off": "NODE=HOW: this node is off, and how that is known; not needed where its BMC proves it.",
-        "died": "When it went off, such as 03:10, where that is known: what is lost is counted up to then.",
+        "to": "Target node for all guests. Default: the node with each guest's newest replica.",
+        "guests": "Guests to fail over: 100,200-220,web*,@tag-X,@pool-X. A leading - excludes.",
+        "start": "Guests to start: onboot (those with onboot enabled), all or none.",
+        "off": "NODE=HOW: state that NODE is powered off and how you know. Not needed if its BMC confirms it.",
+        "died": "When the node was powered off, if known, such as 03:10. Data loss is calculated up to this time.",
     },
 )
 def failover(c, off, lost="", to="", guests="@all", start="onboot", died=""):
-    """Run a dead node's guests on other nodes.
+    """Start a failed node's guests on other nodes.
 
-    From their replicated disks or shared storage. The plan says for each guest
-    where it goes, how old its copy is and how many seconds of writes are lost,
-    and why others stay. A sign of life of the node refuses it, always
-    (docs/evidence.md). Replication towards the node stays off, so that its last
-    writes are still there when it is back (docs/failover.md).
-    Exit codes: 0 done, 3 refused, nothing changed, 20 stopped midway (fab
-    run.resume), 21 a guest does not start.
+    Guests start from their replicas or from shared storage. For each guest, the
+    plan shows the target node, the age of the replica and the data loss in
+    seconds, or why the guest cannot be moved. The command is always refused if
+    the node shows a sign of life (see node.evidence). Replication to the failed
+    node stays disabled, to protect its unreplicated data when it returns.
+    Exit codes: 0 done, 3 refused (no changes made), 20 stopped midway (see
+    run.resume), 21 a guest failed to start.
 
-      fab guest.failover pve02 --off pve02='both plugs pulled' --plan
-      fab guest.failover pve02 --to pve03 --guests 100 --start all
+      pvefleet guest.failover pve02 --off pve02='both plugs pulled' --plan
+      pvefleet guest.failover pve02 --to pve03 --guests 100 --start all
     """
     from pvefleet.failover.command import failover as meant
 
     return meant(c.fleet, lost=lost, to=to, guests=guests, start=start, off=tuple(off), died=died)
 
 
-_GUESTS = "Which guests: 100,200-220,web*,@node-X,@tag-X,@pool-X,@running; a leading - excludes."
+_GUESTS = "Guests to select: 100,200-220,web*,@node-X,@tag-X,@pool-X,@running. A leading - excludes."
 
 
 @fleet(
     names=("guests", "to"),
     changes=True,
-    help={"to": "The node that takes them; without one, where room is.", "guests": _GUESTS},
+    help={"to": "Target node. Default: any node with enough capacity.", "guests": _GUESTS},
 )
 def migrate(c, to="", guests=""):
     """Migrate guests to another node.
 
-    Side by side, and see that they run there; one that fails keeps no other. With
-    Proxmox VE's own qm migrate and pct migrate: machines live, containers by a
-    restart. Disks on ZFS that are not replicated there are sent whole. What keeps
-    a guest is said before: devices, an ISO, no room, a missing bridge.
-    Exit codes: 0 done, 3 refused, nothing changed, 20 some have not moved.
+    Runs qm migrate and pct migrate in parallel and verifies each guest on its
+    target. A failed migration does not stop the others. VMs are live-migrated and
+    containers are restarted. ZFS disks without a replica on the target are copied
+    in full. The plan shows blockers such as local devices, a local ISO image, too
+    little capacity or a missing bridge.
+    Exit codes: 0 done, 3 refused (no changes made), 20 some guests were not
+    migrated.
 
-      fab guest.migrate 100,105 pve03
-      fab guest.migrate @node-pve01,@running pve02 --plan
+      pvefleet guest.migrate 100,105 pve03
+      pvefleet guest.migrate @node-pve01,@running pve02 --plan
     """
     from pvefleet.failover.command import travel
     from pvefleet.failover.migrate import Migrate
@@ -89,16 +90,18 @@ def migrate(c, to="", guests=""):
     return travel(c.fleet, Migrate, to=to, guests=guests)
 
 
-@fleet(names=("guests", "to"), changes=True, help={"to": "The node that has their copies.", "guests": _GUESTS})
+@fleet(names=("guests", "to"), changes=True, help={"to": "The node that has the guests' replicas.", "guests": _GUESTS})
 def switchover(c, to="", guests=""):
-    """Migrate guests to where their copies are.
+    """Migrate guests to their replication target.
 
-    Once these are up to date; nothing is lost. The replication turns round by
-    itself: it leads back to where they came from. A guest whose own node does not
-    have its disks any more runs on from its copy as it is (docs/replication.md).
-    Exit codes: 0 done, 3 refused, nothing changed, 20 some have not moved.
+    Updates the replicas first and then migrates, so no data is lost. Proxmox VE
+    reverses the direction of the replication automatically. If a guest's disks
+    are missing on its own node, the guest starts from its existing replica and
+    loses the data written since the last replication.
+    Exit codes: 0 done, 3 refused (no changes made), 20 some guests were not
+    migrated.
 
-      fab guest.switchover @node-pve02 pve03
+      pvefleet guest.switchover @node-pve02 pve03
     """
     from pvefleet.failover.command import travel
     from pvefleet.failover.migrate import Switchover
@@ -106,19 +109,20 @@ def switchover(c, to="", guests=""):
     return travel(c.fleet, Switchover, to=to, guests=guests)
 
 
-@fleet(names=("to",), changes=True, help={"to": "The node that has returned.", "guests": _GUESTS})
+@fleet(names=("to",), changes=True, help={"to": "The node that is back online.", "guests": _GUESTS})
 def failback(c, to="", guests="@all"):
-    """Bring guests home to a node that was down.
+    """Move guests back to a node after a failover.
 
-    Replicates back, then migrates. Without --guests: those whose replication to
-    the node is off, as guest.failover leaves it. What they wrote there last, and
-    lost by the failover, is still on its disks and would be overwritten: such a
-    guest stays until guest.salvage has set that aside, or it is given up by name
-    (docs/failover.md).
-    Exit codes: 0 done, 3 refused, nothing changed, 20 some have not moved.
+    Replicates each guest to the node and then migrates it. Without --guests, it
+    selects the guests whose replication job to the node is disabled, as
+    guest.failover leaves it. Replication would overwrite unreplicated data on the
+    node's old disks, so a guest with such data is not moved until guest.salvage
+    has saved the data or you accept its loss with --accept.
+    Exit codes: 0 done, 3 refused (no changes made), 20 some guests were not
+    migrated.
 
-      fab guest.failback pve02 --plan
-      fab guest.failback pve02 --accept FOV-W-0020:100='was closed'
+      pvefleet guest.failback pve02 --plan
+      pvefleet guest.failback pve02 --accept FOV-W-0020:100='data not needed'
     """
     from pvefleet.failover.command import travel
     from pvefleet.failover.migrate import Failback
@@ -128,14 +132,15 @@ def failback(c, to="", guests="@all"):
 
 @fleet(names=("node",), changes=True, help={"node": "The node that was down.", "guests": _GUESTS})
 def salvage(c, node="", guests="@all"):
-    """Set aside a returned node's last writes.
+    """Save unreplicated data after a failover.
 
-    What guests wrote last there, before the next copy overwrites it. Their old
-    disks on that node get names of their own and stay as they are; the next
-    replication sends a whole new copy, for which the pool needs room.
-    Exit codes: 0 done, 3 nothing to keep, or refused, 20 some are not set aside.
+    Renames the guests' old disks on the node that was down, so that replication
+    cannot overwrite the data written after the last replication. The next
+    replication then sends a full replica, which needs free space in the pool.
+    Exit codes: 0 done, 3 nothing to save or refused, 20 some disks were not
+    renamed.
 
-      fab guest.salvage pve02
+      pvefleet guest.salvage pve02
     """
     from pvefleet.failover.command import salvage as meant
 

@@ -1,4 +1,4 @@
-"""Single nodes: log in, empty, reboot, prove that one is down, cut its power."""
+"""Single nodes: log in, drain, reboot, confirm that a node is down, control its power."""
 
 from pvefleet.app.scope import Targets
 from pvefleet.app.task import fleet
@@ -7,42 +7,48 @@ from pvefleet.app.task import fleet
 @fleet(
     targets=Targets.NAMED,
     help={
-        "key": "Public key file; default: the .pub beside the identity that hosts.toml names.",
-        "plan": "Only show what would be done.",
-        "yes": "Do not ask.",
+        "key": "Public key file. Default: the .pub file of the identity in hosts.toml.",
+        "plan": "Show the plan without making changes.",
+        "yes": "Do not ask for confirmation.",
     },
 )
 def prepare(c, key="", plan=False, yes=False):
-    """Make logins work also while pmxcfs hangs.
+    """Keep SSH logins working when pmxcfs hangs.
 
-    The key in a local file that sshd reads first. root's authorized_keys is a
-    link into /etc/pve: with pmxcfs hung, sshd blocks on it. This installs the key
-    in /etc/ssh/pvefleet and lists that file first in a drop-in. sshd -t first, a
-    revert armed, proven by a second login.
-    Exit codes: 0 prepared, 3 refused or declined, 20 put back after a failed
-    proof, 21 needs hands.
+    root's authorized_keys is a link into /etc/pve, so sshd blocks when pmxcfs
+    hangs. This command installs the key in /etc/ssh/pvefleet and adds an sshd
+    drop-in that reads this file first. It checks the configuration with sshd -t,
+    schedules an automatic rollback and verifies the change with a second login.
+    Exit codes: 0 done, 3 refused or declined, 20 rolled back after a failed
+    verification, 21 manual intervention required.
 
-      fab node.prepare pve01 pve02 --plan
+      pvefleet node.prepare pve01 pve02 --plan
     """
     from pvefleet.status.prepare_command import prepare as prepare_nodes
 
     return prepare_nodes(c.fleet, key_file=key, plan=plan, yes=yes)
 
 
-_ASKING = {"plan": "Only show what would be done.", "yes": "Do not ask."}
+_ASKING = {"plan": "Show the plan without making changes.", "yes": "Do not ask for confirmation."}
 
 
-@fleet(names=("node",), wakes=True, help={**_ASKING, "file": "A pvefleet.pyz; default: the pvefleet that runs."})
+@fleet(
+    names=("node",),
+    wakes=True,
+    help={**_ASKING, "file": "The pvefleet.pyz file to install. Default: the running version."},
+)
 def install(c, file="", plan=False, yes=False):
-    """Put pvefleet and its black box on nodes.
+    """Install pvefleet and its black box on nodes.
 
-    On all, unless some are named. Each gets /usr/local/sbin/pvefleet, which works
-    on the whole cluster from its console, also while pmxcfs hangs; and a timer
-    that keeps what the cluster was like last (docs/install.md).
-    Exit codes: 0 done, 3 refused or declined, 20 some lack it: run it again.
+    Installs on all nodes unless you name some. Each node gets
+    /usr/local/sbin/pvefleet, which operates the whole cluster from the node's
+    console even when pmxcfs hangs, and a timer that records the last known
+    cluster state (the black box).
+    Exit codes: 0 done, 3 refused or declined, 20 failed on some nodes (run the
+    command again).
 
-      fab node.install --plan
-      fab node.install pve01 pve02
+      pvefleet node.install --plan
+      pvefleet node.install pve01 pve02
     """
     from pvefleet.agent.command import install as on_nodes
 
@@ -51,13 +57,13 @@ def install(c, file="", plan=False, yes=False):
 
 @fleet(names=("node",), wakes=True, help=dict(_ASKING))
 def uninstall(c, plan=False, yes=False):
-    """Take away all that node.install has put there.
+    """Remove everything that node.install installed.
 
-    The black box as well. Journals of runs, backups and the key of node.prepare
-    stay.
-    Exit codes: 0 done, 3 refused or declined, 20 some still have it.
+    This includes the black box. Run journals, backups and the key from
+    node.prepare are kept.
+    Exit codes: 0 done, 3 refused or declined, 20 failed on some nodes.
 
-      fab node.uninstall pve01
+      pvefleet node.uninstall pve01
     """
     from pvefleet.agent.command import uninstall as from_nodes
 
@@ -66,10 +72,12 @@ def uninstall(c, plan=False, yes=False):
 
 @fleet(wakes=True)
 def record(c):
-    """Write the nodes' black boxes now.
+    """Update the nodes' black boxes now.
 
-    What the timer of node.install does every five minutes.
-    Exit codes: 0 done, 3 no node has the agent, 11 none read, 20 some failed.
+    Records the current cluster state on each node, as the timer from
+    node.install does every five minutes.
+    Exit codes: 0 done, 3 the agent is not installed on any node, 11 no node
+    reachable, 20 failed on some nodes.
     """
     from pvefleet.agent.record_command import record as write
 
@@ -79,21 +87,21 @@ def record(c):
 @fleet(
     targets=Targets.ONE,
     help={
-        "confirm": "State that it is off, in these words: NODE is off.",
-        "reason": "How that is known; goes with --confirm.",
+        "confirm": "State that the node is powered off, with the text: NODE is off.",
+        "reason": "How you know that the node is off. Use with --confirm.",
     },
 )
 def evidence(c, confirm="", reason=""):
-    """Show how far a node is proven to be down.
+    """Check whether a node is confirmed down.
 
-    What was looked at, from where, and what is missing. E1 silent from two
-    vantage points; E2 and its watchdog was armed and had 180 s; E3 and you state
-    that it is off; E4 and its BMC read off twice. Any sign of life is E0. Changes
-    nothing. docs/evidence.md explains the ladder.
-    Exit codes: 0 proven at the level the policy asks for, 4 silent but not
-    proven, 5 alive, 11 no other node was read.
+    Shows which checks were run, from where, and which evidence is missing. Makes
+    no changes. Evidence levels: E0 any sign of life; E1 no response from two
+    vantage points; E2 also, its watchdog was armed and 180 s have passed; E3 also,
+    you state that it is off; E4 also, its BMC reported power off twice.
+    Exit codes: 0 confirmed down at the level that the policy requires, 4
+    unresponsive but not confirmed down, 5 alive, 11 no other node reachable.
 
-      fab node.evidence pve02
+      pvefleet node.evidence pve02
     """
     from pvefleet.evidence.command import node_evidence
 
@@ -105,26 +113,28 @@ def evidence(c, confirm="", reason=""):
     targets=Targets.ONE,
     iterable=("accept",),
     help={
-        "action": "status, on, off (cut at once, without a shutdown), or cycle.",
-        "accept": "Take a risk by name, for on and cycle: CODE[:SUBJECT]=REASON.",
-        "confirm": "The text that is otherwise typed; --plan shows it.",
-        "plan": "Only show what would be done.",
+        "action": "status, on, off (immediately, without a shutdown) or cycle.",
+        "accept": "Accept a risk for on or cycle: CODE[:SUBJECT]=REASON.",
+        "confirm": "The confirmation text, instead of typing it. --plan shows the text.",
+        "plan": "Show the plan without making changes.",
     },
 )
 def power(c, action, accept, confirm="", plan=False):
-    """Read or switch a node's power by its BMC.
+    """Show or control a node's power via its BMC.
 
-    Proven by reading it twice. hosts.toml says where the BMC is and where its
-    password comes from; it speaks Redfish or is asked by ipmitool. Off asks for
-    the node's name, and for more where the node is alive and has quorum. On is
-    refused for a removed node, and after forced quorum until you state that its
-    cluster network is unplugged; cycle passes the gates of both.
-    Exit codes: 0 known, or done and proven; 3 refused or declined; 11 the BMC
-    does not answer; 13 it was not understood; 21 not obeyed; 22 not proven.
+    Uses Redfish or ipmitool, with the BMC address and password source from
+    hosts.toml, and verifies the result by reading the power state twice. To
+    power off, you type the node's name, or a longer text if the node is alive
+    and quorate. Powering on is refused for a removed node, and after forced
+    quorum until you state that the node's cluster network is unplugged. cycle
+    runs the pre-checks of both off and on.
+    Exit codes: 0 state read, or changed and verified; 3 refused or declined; 11
+    BMC unreachable; 13 unparsable BMC response; 21 the power state did not
+    change; 22 outcome unknown.
 
-      fab node.power pve02 status
-      fab node.power pve02 off --plan
-      fab node.power pve02 on
+      pvefleet node.power pve02 status
+      pvefleet node.power pve02 off --plan
+      pvefleet node.power pve02 on
     """
     from pvefleet.app.power_on import power as of_node
 
@@ -135,13 +145,13 @@ def power(c, action, accept, confirm="", plan=False):
 def ssh(c, node):
     """Open a shell on a node.
 
-    The system's ssh does it, with the login, key, gateway and pinned host key of
-    hosts.toml, at the address that answers now. What stands after -- is run there
-    in place of a shell.
-    Exit codes: ssh's own, and 11 where no way leads there.
+    Runs the system's ssh with the user, key, gateway and pinned host key from
+    hosts.toml, using an address that currently responds. A command after -- is
+    run on the node instead of a shell.
+    Exit codes: the exit code of ssh, or 11 if the node is unreachable.
 
-      fab node.ssh pve02
-      fab node.ssh pve02 -- uptime -p
+      pvefleet node.ssh pve02
+      pvefleet node.ssh pve02 -- uptime -p
     """
     from pvefleet.app.shell import open_shell
 
@@ -152,21 +162,23 @@ def ssh(c, node):
     targets=Targets.ONE,
     changes=True,
     help={
-        "stop-rest": "Shut down what cannot leave; node.undrain starts it again.",
-        "eject": "Take ISO images that are on the node alone out of drives.",
+        "stop-rest": "Shut down guests that cannot be migrated. node.undrain starts them again.",
+        "eject": "Eject ISO images on local storage, which block migration.",
     },
 )
 def drain(c, stop_rest=False, eject=False):
-    """Move every guest off a node that runs.
+    """Migrate all running guests off a node.
 
-    Machines live, containers by a short stop. HA's go by the node's maintenance,
-    which is set and stays until node.undrain; the others to where most room is.
-    The plan says for each what becomes of it. Refused, with nothing moved, while
-    one that runs can neither leave nor be shut down (docs/maintenance.md).
-    Exit codes: 0 done, 3 refused, 20 some have not left, 21 needs hands.
+    VMs are live-migrated and containers are restarted on their target. The node
+    stays in HA maintenance mode until node.undrain. HA migrates its own guests;
+    other guests go to the node with the most free memory. The plan shows what
+    happens to each guest. If a running guest can be neither migrated nor shut
+    down, the command is refused and no guest is moved.
+    Exit codes: 0 done, 3 refused, 20 some guests were not migrated, 21 manual
+    intervention required.
 
-      fab node.drain pve02 --plan
-      fab node.drain pve02 --stop-rest
+      pvefleet node.drain pve02 --plan
+      pvefleet node.drain pve02 --stop-rest
     """
     from pvefleet.drain.drain_node import Drain
 
@@ -176,13 +188,14 @@ def drain(c, stop_rest=False, eject=False):
 
 @fleet(targets=Targets.ONE, changes=True)
 def undrain(c):
-    """Give a drained node its guests back.
+    """Return a drained node to service.
 
-    Ends its maintenance: HA brings back its own. Guests that node.drain has moved
-    or shut down come back as well, unless somebody has moved them since.
-    Exit codes: 0 done, 3 refused, 20 some have not come back.
+    Disables maintenance mode, so that HA migrates its guests back. Guests that
+    node.drain migrated or shut down are migrated back or started, unless they
+    were moved again after the drain.
+    Exit codes: 0 done, 3 refused, 20 some guests have not returned.
 
-      fab node.undrain pve02
+      pvefleet node.undrain pve02
     """
     from pvefleet.drain.command import undrain as meant
 
@@ -190,27 +203,29 @@ def undrain(c):
 
 
 _EMPTYING = {
-    "stop-rest": "Shut down what cannot leave, and start it again.",
-    "eject": "Take ISO images that are on the node alone out of drives.",
+    "stop-rest": "Shut down guests that cannot be migrated, until the node is back in service.",
+    "eject": "Eject ISO images on local storage, which block migration.",
 }
 
 
 @fleet(
     targets=Targets.NAMED,
     changes=True,
-    help={**_EMPTYING, "update": "Upgrade all packages of each node before its reboot."},
+    help={**_EMPTYING, "update": "Upgrade all packages on each node before its reboot."},
 )
 def reboot(c, stop_rest=False, eject=False, update=False):
-    """Reboot nodes, one after another.
+    """Drain and reboot nodes, one at a time.
 
-    Without their guests: each is emptied as by node.drain, rebooted, and has them
-    back before the next one's turn; the HA manager's is the last. Only while the
-    others keep quorum without it. Stops at the first that does not come back.
-    --update is refused where Proxmox VE would go or change its major release.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    Each node is drained as by node.drain, rebooted, and gets its guests back
+    before the next node starts. The HA master is rebooted last. A node is only
+    rebooted if the other nodes stay quorate. The run stops at the first node
+    that does not come back. --update is refused if the upgrade would remove
+    Proxmox VE or change its major release.
+    Exit codes: 0 done, 3 refused, 20 stopped midway (see run.resume), 21 manual
+    intervention required.
 
-      fab node.reboot pve02 --plan
-      fab node.reboot pve01 pve02 pve03 --update
+      pvefleet node.reboot pve02 --plan
+      pvefleet node.reboot pve01 pve02 pve03 --update
     """
     from pvefleet.drain.command import reboot as meant
 
@@ -219,13 +234,14 @@ def reboot(c, stop_rest=False, eject=False, update=False):
 
 @fleet(targets=Targets.ONE, changes=True, help=_EMPTYING)
 def shutdown(c, stop_rest=False, eject=False):
-    """Empty a node and switch it off.
+    """Drain a node and power it off.
 
-    It stays in maintenance; once it is on again, node.undrain brings back all
-    that was there. To cut the power of one that hangs: node.power.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    The node stays in maintenance mode. After you power it on, node.undrain brings
+    back its guests. To cut the power of a node that hangs, use node.power.
+    Exit codes: 0 done, 3 refused, 20 stopped midway (see run.resume), 21 manual
+    intervention required.
 
-      fab node.shutdown pve02
+      pvefleet node.shutdown pve02
     """
     from pvefleet.drain.command import shutdown as meant
 
