@@ -17,6 +17,7 @@ from pvefleet.cluster import cluster_health
 from pvefleet.cluster import detached_tasks as tasks
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED, Command, Lane, Procedure, Step
 from pvefleet.facts.acme import AcmeFacts
@@ -65,7 +66,7 @@ def _place(facts: ClusterFacts) -> AcmeNode:
     for node in facts.seen:
         if cluster_health.pmxcfs_writable(facts, node=node.name).met and acme.of(facts, node.name) is not None:
             return AcmeNode(node.name)
-    raise Refused("no node writes /etc/pve now")
+    raise Refused("no node has a writable /etc/pve and a readable ACME configuration")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,7 +82,7 @@ class Register(Procedure[AcmeNode]):
     reads: ClassVar[frozenset[Section]] = _READS
     members_alone: ClassVar[bool] = True
     premise_type: ClassVar[type[AcmeNode]] = AcmeNode
-    status_command: ClassVar[str] = "fab cluster.acme-status"
+    status_command: ClassVar[str] = f"{PROGRAM} cluster.acme-status"
 
     account: str
     contact: str
@@ -91,12 +92,12 @@ class Register(Procedure[AcmeNode]):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"register the ACME account {self.account}"
+        return f"register ACME account {self.account}"
 
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab cluster.acme-status"
+        return f"{PROGRAM} cluster.acme-status"
 
     @property
     def files(self) -> Mapping[str, str]:
@@ -112,7 +113,7 @@ class Register(Procedure[AcmeNode]):
         place = _place(facts)
         found = acme.of(facts, place.node)
         if found and self.account in found.accounts:
-            raise Refused(f"there is an account {self.account} already, at {found.accounts[self.account]}")
+            raise Refused(f"ACME account {self.account} already exists (directory: {found.accounts[self.account]})")
         return place
 
     def lanes(self, premise: AcmeNode) -> Iterator[Lane]:
@@ -126,7 +127,7 @@ class Register(Procedure[AcmeNode]):
             act = Command(premise.node, plain, _SECONDS, b"y\n")
         step = Step(
             id=f"register/{self.account}",
-            title=f"register the account {self.account} at {self.directory}, agreeing to its terms of service",
+            title=f"register ACME account {self.account} at {self.directory} and accept the CA's terms of service",
             reads=_READS,
             gate=(partial(cluster_health.pmxcfs_writable, node=premise.node),),
             act=(act,),
@@ -151,7 +152,7 @@ class AddPlugin(Procedure[AcmeNode]):
     reads: ClassVar[frozenset[Section]] = _READS
     members_alone: ClassVar[bool] = True
     premise_type: ClassVar[type[AcmeNode]] = AcmeNode
-    status_command: ClassVar[str] = "fab cluster.acme-status"
+    status_command: ClassVar[str] = f"{PROGRAM} cluster.acme-status"
 
     plugin: str
     api: str
@@ -161,12 +162,12 @@ class AddPlugin(Procedure[AcmeNode]):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"add the ACME plugin {self.plugin}"
+        return f"add ACME plugin {self.plugin}"
 
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab cluster.acme-status"
+        return f"{PROGRAM} cluster.acme-status"
 
     @property
     def files(self) -> Mapping[str, str]:
@@ -181,8 +182,8 @@ class AddPlugin(Procedure[AcmeNode]):
         """Return who adds it; refuse a name that is taken."""
         place = _place(facts)
         if acme.has_plugin(facts, node=place.node, plugin=self.plugin).met:
-            hint = "fab cluster.acme-status"
-            raise Refused(f"there is a plugin {self.plugin} already", hint=hint)
+            hint = f"list the plugins: {PROGRAM} cluster.acme-status"
+            raise Refused(f"ACME plugin {self.plugin} already exists", hint=hint)
         return place
 
     def lanes(self, premise: AcmeNode) -> Iterator[Lane]:
@@ -192,7 +193,7 @@ class AddPlugin(Procedure[AcmeNode]):
         note = f"pvenode acme plugin add dns {self.plugin} --api {self.api} --data FILE --validation-delay {self.delay}"
         step = Step(
             id=f"plugin/{self.plugin}",
-            title=f"add the plugin {self.plugin}, which proves domains by DNS at {self.api}",
+            title=f"add ACME plugin {self.plugin} for DNS challenges with the DNS API {self.api}",
             reads=_READS,
             gate=gate,
             act=(Command(premise.node, add, _SECONDS, note=note, typed=_DATA),),
@@ -201,7 +202,7 @@ class AddPlugin(Procedure[AcmeNode]):
             atomic=True,
             undo=Step(
                 id=f"no-plugin/{self.plugin}",
-                title=f"remove the plugin {self.plugin}",
+                title=f"remove ACME plugin {self.plugin}",
                 reads=_READS,
                 gate=gate,
                 act=(Command(premise.node, ("pvenode", "acme", "plugin", "remove", self.plugin), _SECONDS),),
@@ -239,7 +240,7 @@ class Order(Procedure[Before]):
     reads: ClassVar[frozenset[Section]] = frozenset({Section.ACME, Section.CERTIFICATES, Section.TASKS})
     keeps_backup: ClassVar[bool] = True
     premise_type: ClassVar[type[Before]] = Before
-    status_command: ClassVar[str] = "fab cluster.acme-status"
+    status_command: ClassVar[str] = f"{PROGRAM} cluster.acme-status"
 
     node: str
     account: str = ""
@@ -249,12 +250,12 @@ class Order(Procedure[Before]):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"order a certificate for {self.node}"
+        return f"order an ACME certificate for {self.node}"
 
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab cluster.certs"
+        return f"{PROGRAM} cluster.certs"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the risk of an order that counts and was never tried."""
@@ -267,10 +268,10 @@ class Order(Procedure[Before]):
         """Return settings and certificate as they are; refuse where nothing says what to order."""
         found = acme.of(facts, self.node)
         if found is None:
-            raise Refused(f"the ACME settings of {self.node} were not read")
+            raise Refused(f"the ACME settings of {self.node} could not be read")
         if not self.domains and not found.domains:
-            why = f"nothing says what to order for {self.node}: --domain NAME, or --domain NAME=PLUGIN"
-            raise Refused(why, hint="fab cluster.acme-order --help")
+            why = f"cannot order a certificate for {self.node}: no ACME domain is configured"
+            raise Refused(why, hint="pass --domain NAME or --domain NAME=PLUGIN")
         return Before(dict(found.settings), custom_certificate.fingerprint_now(facts, self.node))
 
     def lanes(self, premise: Before) -> Iterator[Lane]:
@@ -281,7 +282,7 @@ class Order(Procedure[Before]):
         possible = partial(acme.can_order, node=self.node, account=meant.account, domains=meant.domains)
         settings = Step(
             id=f"settings/{self.node}",
-            title=f"write into the settings of {self.node} what to order: {', '.join(wanted.values())}",
+            title=f"configure the ACME account and domains of {self.node}: {', '.join(wanted.values())}",
             reads=_READS,
             gate=(writable, possible),
             act=(_configure(self.node, premise.settings, wanted),),
@@ -289,7 +290,7 @@ class Order(Procedure[Before]):
             within=_WITHIN,
             undo=Step(
                 id=f"settings-back/{self.node}",
-                title=f"give {self.node} its old ACME settings back",
+                title=f"restore the previous ACME settings of {self.node}",
                 reads=_READS,
                 gate=(writable,),
                 act=(_configure(self.node, wanted, premise.settings),),
@@ -300,7 +301,7 @@ class Order(Procedure[Before]):
         command = ("pvenode", "acme", "cert", "order", "--force", "1")
         order = Step(
             id=f"order/{self.node}",
-            title=f"order the certificate, and let {self.node} serve it",
+            title=f"order the ACME certificate and install it on {self.node}",
             reads=self.reads,
             gate=(writable, possible, partial(tasks.idle, node=self.node, task=_TASK)),
             act=(detached.start(self.node, _TASK, command, seconds=_ORDER_SECONDS),),

@@ -10,6 +10,7 @@ from pvefleet.cluster.report_fields import common
 from pvefleet.cluster.standing_checks import without_newcomers
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.acme import PRODUCTION, STAGING, STANDALONE, AcmeFacts
 from pvefleet.facts.certificates import CUSTOM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -51,17 +52,18 @@ def _findings(node: NodeFacts, found: AcmeFacts) -> Iterator[Finding]:
         return
     lacking = missing(found, found.account, found.domains)
     if lacking:
-        yield ORDER_LACKS_PARTS.finding(node.name, f"{node.name} orders with {lacking}, which is not there")
+        message = f"{node.name} is configured to order certificates with {lacking}, which does not exist"
+        yield ORDER_LACKS_PARTS.finding(node.name, message)
     if found.ended and found.ended != "OK":
-        yield ORDER_FAILED.finding(node.name, f"the last order of {node.name} failed", [found.ended])
+        yield ORDER_FAILED.finding(node.name, f"the last ACME certificate order on {node.name} failed", [found.ended])
 
 
 def missing(found: AcmeFacts, account: str, domains: Mapping[str, str]) -> str:
     """Return the account or plugin that an order would need and the cluster has not, or nothing."""
     if account not in found.accounts:
-        return f"the account {account}"
+        return f"ACME account {account}"
     known = {one.name for one in found.plugins}
-    return next((f"the plugin {plugin}" for plugin in domains.values() if plugin not in known), "")
+    return next((f"ACME plugin {plugin}" for plugin in domains.values() if plugin not in known), "")
 
 
 def untried(facts: ClusterFacts, *, node: str, account: str, domains: Mapping[str, str]) -> Iterator[Finding]:
@@ -74,7 +76,10 @@ def untried(facts: ClusterFacts, *, node: str, account: str, domains: Mapping[st
         return
     now = seen.certificates.file(CUSTOM) if seen and seen.certificates else None
     if now is None or _OF_LETS_ENCRYPT not in now.issuer or not set(domains) <= set(now.names):
-        message = f"{', '.join(domains)}: no order of {node} has succeeded yet, and this one counts"
+        message = (
+            f"{node} has no successful ACME order for {', '.join(domains)} yet, "
+            "and failed production orders count against Let's Encrypt's rate limit"
+        )
         trying = next((name for name, where in found.accounts.items() if where == STAGING), "staging")
         options = [
             f"--domain={name if plugin == STANDALONE else f'{name}={plugin}'}" for name, plugin in domains.items()
@@ -92,38 +97,42 @@ def has_account(facts: ClusterFacts, *, node: str, account: str, directory: str)
     """Does the cluster have that account, by *node*'s files?"""
     found = of(facts, node)
     if found is None:
-        return unmet(f"the ACME files were not read on {node}")
-    return MET if found.accounts.get(account) == directory else unmet(f"there is no account {account} yet")
+        return unmet(f"the ACME configuration could not be read on {node}")
+    return MET if found.accounts.get(account) == directory else unmet(f"ACME account {account} does not exist yet")
 
 
 def has_plugin(facts: ClusterFacts, *, node: str, plugin: str) -> Verdict:
     """Does the cluster have that plugin, by *node*'s files?"""
     found = of(facts, node)
     if found is None:
-        return unmet(f"the ACME files were not read on {node}")
-    return MET if any(one.name == plugin for one in found.plugins) else unmet(f"there is no plugin {plugin} yet")
+        return unmet(f"the ACME configuration could not be read on {node}")
+    return (
+        MET if any(one.name == plugin for one in found.plugins) else unmet(f"ACME plugin {plugin} does not exist yet")
+    )
 
 
 def no_plugin(facts: ClusterFacts, *, node: str, plugin: str) -> Verdict:
     """Has the cluster no such plugin, by *node*'s files?"""
     found = of(facts, node)
     if found is None:
-        return unmet(f"the ACME files were not read on {node}")
-    return unmet(f"the plugin {plugin} is still there") if any(one.name == plugin for one in found.plugins) else MET
+        return unmet(f"the ACME configuration could not be read on {node}")
+    return unmet(f"ACME plugin {plugin} still exists") if any(one.name == plugin for one in found.plugins) else MET
 
 
 def is_set(facts: ClusterFacts, *, node: str, settings: Mapping[str, str]) -> Verdict:
     """Has the node exactly these settings for its orders?"""
     found = of(facts, node)
     if found is None:
-        return unmet(f"the settings of {node} were not read")
-    return MET if dict(found.settings) == dict(settings) else unmet(f"{node} still orders something else")
+        return unmet(f"the ACME settings of {node} could not be read")
+    if dict(found.settings) != dict(settings):
+        return unmet(f"the ACME settings of {node} do not have the requested values yet")
+    return MET
 
 
 def can_order(facts: ClusterFacts, *, node: str, account: str, domains: Mapping[str, str]) -> Verdict:
     """Does the cluster have what the order needs?"""
     found = of(facts, node)
     if found is None:
-        return unmet(f"the ACME files were not read on {node}")
+        return unmet(f"the ACME configuration could not be read on {node}")
     lacking = missing(found, account, domains)
-    return unmet(f"the cluster has not got {lacking}: fab cluster.acme-status") if lacking else MET
+    return unmet(f"{lacking} does not exist; list the existing ones: {PROGRAM} cluster.acme-status") if lacking else MET

@@ -17,6 +17,8 @@ from pvefleet.cluster.own_findings import own_findings
 from pvefleet.cluster.report_fields import common
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.words import count
 from pvefleet.facts.certificates import AUTHORITY, CUSTOM, NODE, Certificate, CertificateFacts
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
@@ -63,7 +65,7 @@ def certificate_findings(facts: ClusterFacts) -> Iterator[Finding]:
             yield from _ends(node, one)
         yield from _proxy(node, found)
         if found.signed.value is False:
-            message = f"{NODE} on {node.name} is not signed by the cluster's authority"
+            message = f"{NODE} on {node.name} is not signed by the cluster CA"
             yield CERTIFICATE_OF_OTHER_AUTHORITY.finding(node.name, message)
         yield from node_health.unanswered(node, (found.files,))
 
@@ -104,7 +106,7 @@ def _authority(facts: ClusterFacts) -> Iterator[Finding]:
     if seen:
         days, subject = min((_days(node, one.ends or 0.0), one.subject) for node, one in seen)
         if days <= _AUTHORITY_DAYS:
-            message = f"the cluster's certificate authority {_when(days)}"
+            message = f"the cluster CA certificate {_when(days)}"
             yield AUTHORITY_ENDS_SOON.finding(facts.cluster or facts.here or "cluster", message, [subject])
 
 
@@ -115,20 +117,20 @@ def soon_days(path: str) -> int:
 
 _RENEWALS = {
     AUTHORITY: AUTHORITY_ENDS_SOON.fix,
-    CUSTOM: "It is your own: cluster.cert-set takes a new one from its files. One that ACME made: fab -H {subject} "
-    "cluster.acme-order",
+    CUSTOM: "Replace the custom certificate. If it is an ACME certificate, order a new one: `pvefleet -H {subject} "
+    "cluster.acme-order`. Otherwise, install the new files: `pvefleet -H {subject} cluster.cert-set CERTIFICATE KEY`",
 }
 """What renews a certificate, by its path, where it is not the node's own one."""
 
 
 def _ends(node: NodeFacts, one: Certificate) -> Iterator[Finding]:
     if one.ends is None:
-        yield CERTIFICATE_MISSING.finding(node.name, f"the certificate {one.path} is missing on {node.name}")
+        yield CERTIFICATE_MISSING.finding(node.name, f"certificate {one.path} is missing on {node.name}")
     elif node.machine.value:
         days = _days(node, one.ends)
         if days <= NOW_DAYS or (days <= soon_days(one.path) and one.path != AUTHORITY):
             code = CERTIFICATE_ENDED if days <= NOW_DAYS else CERTIFICATE_ENDS_SOON
-            message = f"the certificate {one.path} on {node.name} {_when(days)}"
+            message = f"certificate {one.path} on {node.name} {_when(days)}"
             yield code.finding(node.name, message, [one.subject], fix=_RENEWALS.get(one.path, ""))
 
 
@@ -141,17 +143,18 @@ def _proxy(node: NodeFacts, found: CertificateFacts) -> Iterator[Finding]:
         return
     if served is None:
         said = found.served.problem.message if found.served.problem else ""
-        fault = "did not answer in time" if found.served.kind is ProblemKind.TIMED_OUT else "serves no certificate"
+        timed_out = found.served.kind is ProblemKind.TIMED_OUT
+        fault = "timed out when asked for its certificate" if timed_out else "does not serve a certificate"
         yield NO_CERTIFICATE_SERVED.finding(node.name, f"pveproxy on {node.name} {fault}", [said])
     elif served.fingerprint != meant.fingerprint:
         both = {"served": served, "file": meant}
-        message = f"pveproxy on {node.name} does not serve {meant.path}"
+        message = f"pveproxy on {node.name} serves a different certificate than {meant.path}"
         evidence = [f"{what}: {one.fingerprint[:23]}…, {one.subject}" for what, one in both.items()]
         yield OTHER_CERTIFICATE_SERVED.finding(node.name, message, evidence)
 
 
 def _when(days: float) -> str:
-    return f"ends in {floor(days)} days" if days >= 0 else f"ended {floor(-days)} days ago"
+    return f"expires in {count(floor(days), 'day')}" if days >= 0 else f"expired {count(floor(-days), 'day')} ago"
 
 
 def fingerprint(facts: ClusterFacts, node: str, path: str) -> str | None:
@@ -169,9 +172,12 @@ def may_sign(facts: ClusterFacts, *, node: str) -> Verdict:
     one = found.file(AUTHORITY) if found else None
     machine = next((seen.machine.value for seen in facts.nodes if seen.name == node), None)
     if one is None or one.ends is None or machine is None:
-        return unmet(f"{AUTHORITY} was not read on {node}")
+        return unmet(f"{AUTHORITY} could not be read on {node}")
     if one.ends - machine.clock < _SIGNING_DAYS * _DAY:
-        return unmet(f"the cluster's authority signs nothing in its last {_SIGNING_DAYS} days: renew it, --authority")
+        return unmet(
+            f"the cluster CA cannot sign certificates with less than {_SIGNING_DAYS} days of validity left; "
+            f"create a new CA: {PROGRAM} cluster.renew-certs --authority"
+        )
     return MET
 
 
@@ -179,26 +185,27 @@ def another(facts: ClusterFacts, *, node: str, path: str, since: str) -> Verdict
     """Has a node another certificate at *path* than the one with the fingerprint *since*?"""
     now = fingerprint(facts, node, path)
     if not now:
-        return unmet(f"{path} on {node} {'was not read' if now is None else 'is missing'}")
-    return unmet(f"{path} on {node} is still the old one") if now == since else MET
+        return unmet(f"{path} on {node} {'could not be read' if now is None else 'is missing'}")
+    return unmet(f"{path} on {node} is still the old certificate") if now == since else MET
 
 
 def holds(facts: ClusterFacts, *, node: str, wanted: str) -> Verdict:
     """Has a node the custom certificate with that fingerprint; or none, where it is empty?"""
     now = fingerprint(facts, node, CUSTOM)
     if now is None:
-        return unmet(f"{CUSTOM} on {node} was not read")
+        return unmet(f"{CUSTOM} on {node} could not be read")
     if now == wanted:
         return MET
-    return unmet(f"{CUSTOM} on {node} is {'missing' if not now else 'another one' if wanted else 'still there'}")
+    problem = "is missing" if not now else "is not the expected certificate" if wanted else "still exists"
+    return unmet(f"{CUSTOM} on {node} {problem}")
 
 
 def signed(facts: ClusterFacts, *, node: str) -> Verdict:
     """Is a node's own certificate signed by the authority that the cluster has now?"""
     found = _of(facts, node)
     if found is None or found.signed.value is None:
-        return unmet(f"{NODE} on {node} was not read")
-    return MET if found.signed.value else unmet(f"{NODE} on {node} is not signed by the cluster's authority")
+        return unmet(f"{NODE} on {node} could not be read")
+    return MET if found.signed.value else unmet(f"{NODE} on {node} is not signed by the cluster CA")
 
 
 def proxy_serves(facts: ClusterFacts, *, node: str) -> Verdict:
@@ -206,8 +213,10 @@ def proxy_serves(facts: ClusterFacts, *, node: str) -> Verdict:
     found = _of(facts, node)
     meant, served = (found.meant, found.served.value) if found else (None, None)
     if meant is None or served is None:
-        return unmet(f"pveproxy on {node} serves no certificate")
-    return MET if meant.fingerprint == served.fingerprint else unmet(f"pveproxy on {node} still serves another one")
+        return unmet(f"pveproxy on {node} does not serve a certificate")
+    if meant.fingerprint != served.fingerprint:
+        return unmet(f"pveproxy on {node} still serves a different certificate than {meant.path}")
+    return MET
 
 
 def _of(facts: ClusterFacts, node: str) -> CertificateFacts | None:

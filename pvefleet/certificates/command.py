@@ -30,7 +30,9 @@ _MOST_DOMAINS = 6
 def renew(fleet: Fleet, *, authority: bool) -> RenewCertificates:
     """Return the renewal that is meant; a new authority takes all nodes."""
     if authority and fleet.named:
-        raise UsageError("--authority takes all nodes: it signs every node's certificate", hint="leave -H out")
+        raise UsageError(
+            "cannot use --authority with -H: a new CA replaces the certificates of all nodes", hint="omit -H"
+        )
     return RenewCertificates(tuple(entry.name for entry in fleet.targets) if fleet.named else (), authority)
 
 
@@ -48,21 +50,22 @@ def set_certificate(fleet: Fleet, certificate: str, key: str) -> SetCertificate:
         found = jcbridge.read("x509-cert", "".join(blocks))[0]["tbs_certificate"]
         fingerprint = hashlib.sha256(ssl.PEM_cert_to_DER_cert(blocks[0])).hexdigest().upper()
     except (ParseError, ValueError) as error:
-        raise UsageError(f"{certificate} is no certificate in PEM") from error
+        raise UsageError(f"{certificate} does not contain a valid PEM certificate") from error
     ends = float(found["validity"]["not_after"])
     if ends < fleet.environment.clock():
-        raise UsageError(f"the certificate in {certificate} has ended")
+        raise UsageError(f"the certificate in {certificate} has expired")
     names = [
         name
         for one in found.get("extensions") or ()
         if one["extn_id"] == "subject_alt_name"
         for name in one["extn_value"]
     ]
+    subjects = ", ".join(map(str, names)) or "an unnamed host"
     return SetCertificate(
         node=target.name,
         chain="".join(blocks),
         fingerprint=":".join(re.findall("..", fingerprint)),
-        about=f"{', '.join(map(str, names)) or 'no name at all'}, until {datetime.fromtimestamp(ends, UTC):%Y-%m-%d}",
+        about=f"{subjects} (valid until {datetime.fromtimestamp(ends, UTC):%Y-%m-%d})",
         key=str(_existing(key)),
     )
 
@@ -78,9 +81,9 @@ def register(contact: str, *, directory: str, account: str, eab: str) -> Registe
     """
     where = _DIRECTORIES.get(directory, directory)
     if not where.startswith("https://"):
-        raise UsageError(f"--directory takes staging, production or an https address, not {directory!r}")
+        raise UsageError(f"invalid --directory {directory!r}: expected staging, production or an https:// URL")
     if "@" not in contact:
-        raise UsageError(f"{contact!r} is no mail address")
+        raise UsageError(f"{contact!r} is not a valid email address")
     name = _named("--account", account or _ACCOUNTS.get(where, "default"))
     return Register(account=name, contact=contact, directory=where, eab=str(_existing(eab)) if eab else "")
 
@@ -88,8 +91,8 @@ def register(contact: str, *, directory: str, account: str, eab: str) -> Registe
 def plugin(name: str, *, api: str, data: str, delay: str) -> AddPlugin:
     """Return the plugin that is meant."""
     if not delay.isdecimal():
-        raise UsageError(f"--delay takes seconds, not {delay!r}")
-    return AddPlugin(plugin=_named("the plugin", name), api=api, data=str(_existing(data)), delay=int(delay))
+        raise UsageError(f"invalid --delay {delay!r}: expected a whole number of seconds")
+    return AddPlugin(plugin=_named("plugin name", name), api=api, data=str(_existing(data)), delay=int(delay))
 
 
 def order(fleet: Fleet, domains: Sequence[str], account: str) -> Order:
@@ -104,21 +107,23 @@ def order(fleet: Fleet, domains: Sequence[str], account: str) -> Order:
     for one in domains:
         name, _, by = one.partition("=")
         if not _DOMAIN.fullmatch(name):
-            raise UsageError(f"--domain {one}: {name!r} is no domain name")
-        wanted[name.lower()] = _named("the plugin", by or STANDALONE)
+            raise UsageError(f"invalid --domain {one}: {name!r} is not a valid domain name")
+        wanted[name.lower()] = _named("plugin name", by or STANDALONE)
     if len(wanted) > _MOST_DOMAINS:
-        raise UsageError(f"Proxmox VE orders for {_MOST_DOMAINS} domains a node, not {len(wanted)}")
+        raise UsageError(
+            f"Proxmox VE supports at most {_MOST_DOMAINS} ACME domains per node, but {len(wanted)} were given"
+        )
     return Order(node=target.name, account=_named("--account", account) if account else "", domains=wanted)
 
 
 def _named(what: str, name: str) -> str:
     if not _NAME.fullmatch(name):
-        raise UsageError(f"{what} takes letters, digits, - and _, a letter first, not {name!r}")
+        raise UsageError(f"invalid {what} {name!r}: expected a letter followed by letters, digits, - or _")
     return name
 
 
 def _existing(path: str) -> Path:
     found = typed_path(path).absolute()
     if not found.exists():
-        raise UsageError(f"there is no file {path}")
+        raise UsageError(f"file not found: {path}")
     return found

@@ -15,6 +15,7 @@ from pvefleet.certificates import checks
 from pvefleet.cluster import cluster_health
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine import backup_on_node
 from pvefleet.engine.procedure import REFUSED, Command, Lane, NothingToDo, Procedure, Step
 from pvefleet.facts.certificates import CUSTOM
@@ -35,7 +36,7 @@ cat >"$dir/key"
 printf '%s' "$1" >"$dir/chain"
 of_key=$(openssl pkey -pubout -passin pass: -in "$dir/key" 2>/dev/null)
 if [ -z "$of_key" ] || [ "$of_key" != "$(openssl x509 -noout -pubkey -in "$dir/chain")" ]; then
-  echo "that is not the certificate's private key, or it has a passphrase"
+  echo "the private key does not match the certificate, or is protected by a passphrase"
   exit {REFUSED}
 fi
 pvenode cert set "$dir/chain" "$dir/key" --force 1 --restart 1
@@ -52,7 +53,7 @@ for folder in $(ls -r {backup_on_node.FOLDER}); do
     exec pvenode cert set "$old.pem" "$old.key" --force 1 --restart 1
   fi
 done
-echo "no backup on this node has the certificate that was there"
+echo "the previous certificate was not found in any backup on this node"
 exit {REFUSED}
 """
 
@@ -68,7 +69,7 @@ def fingerprint_now(facts: ClusterFacts, node: str) -> str:
     """Return the fingerprint of a node's custom certificate, empty for none; refuse where that was not read."""
     found = checks.fingerprint(facts, node, CUSTOM)
     if found is None:
-        raise Refused(f"the certificates of {node} were not read")
+        raise Refused(f"the certificates of {node} could not be read")
     return found
 
 
@@ -81,7 +82,7 @@ def put_back(node: str, before: str) -> Step:
         note="pvenode cert set, from the backup" if before else "pvenode cert delete",
         may_refuse=True,
     )
-    return _serve(f"put-back/{node}", f"let {node} serve its earlier certificate again", command, wanted=before)
+    return _serve(f"put-back/{node}", f"restore the previous certificate on {node}", command, wanted=before)
 
 
 def _serve(step: str, title: str, command: Command, *, wanted: str, undo: Step | None = None) -> Step:
@@ -115,7 +116,7 @@ class SetCertificate(Procedure[Premise]):
     reads: ClassVar[frozenset[Section]] = _READS
     keeps_backup: ClassVar[bool] = True
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = "fab cluster.certs"
+    status_command: ClassVar[str] = f"{PROGRAM} cluster.certs"
 
     node: str
     chain: str
@@ -126,12 +127,12 @@ class SetCertificate(Procedure[Premise]):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"let {self.node} serve the certificate for {self.about}"
+        return f"install the custom certificate for {self.about} on {self.node}"
 
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab cluster.certs"
+        return f"{PROGRAM} cluster.certs"
 
     @property
     def files(self) -> Mapping[str, str]:
@@ -152,11 +153,11 @@ class SetCertificate(Procedure[Premise]):
             self.node,
             ("/bin/sh", "-c", _SET, "pvefleet-certificate", self.chain),
             _SECONDS,
-            note="pvenode cert set CERTIFICATE KEY --force 1 --restart 1, once the key is proven to be its own",
+            note="check that the key matches the certificate; pvenode cert set CERTIFICATE KEY --force 1 --restart 1",
             may_refuse=True,
             typed=_KEY,
         )
-        title = f"let {self.node} serve the certificate for {self.about}"
+        title = self.summary
         undo = put_back(self.node, premise.before)
         yield Lane((_serve(f"set/{self.node}", title, command, wanted=self.fingerprint, undo=undo),))
 
@@ -169,19 +170,19 @@ class DeleteCertificate(Procedure[Premise]):
     reads: ClassVar[frozenset[Section]] = _READS
     keeps_backup: ClassVar[bool] = True
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = "fab cluster.certs"
+    status_command: ClassVar[str] = f"{PROGRAM} cluster.certs"
 
     node: str
 
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"let {self.node} serve its own certificate again"
+        return f"remove the custom certificate from {self.node}"
 
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab cluster.certs"
+        return f"{PROGRAM} cluster.certs"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
         """Yield nothing: what has to hold is a gate."""
@@ -191,12 +192,12 @@ class DeleteCertificate(Procedure[Premise]):
         """Return what is there now."""
         before = fingerprint_now(facts, self.node)
         if not before:
-            raise NothingToDo(f"{self.node} has no certificate but its own")
+            raise NothingToDo(f"{self.node} has no custom certificate")
         return Premise(before)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane."""
         command = Command(self.node, ("pvenode", "cert", "delete", "1"), _SECONDS)
-        title = f"let {self.node} serve its own certificate again"
+        title = f"remove the custom certificate from {self.node}, so that pveproxy serves the node certificate"
         undo = put_back(self.node, premise.before)
         yield Lane((_serve(f"delete/{self.node}", title, command, wanted="", undo=undo),))

@@ -15,6 +15,7 @@ from pvefleet.certificates import checks
 from pvefleet.cluster import cluster_health
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import named
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.certificates import AUTHORITY, NODE
@@ -54,7 +55,7 @@ class RenewCertificates(Procedure[Premise]):
     keeps_backup: ClassVar[bool] = True
     members_alone: ClassVar[bool] = True
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = "fab cluster.certs"
+    status_command: ClassVar[str] = f"{PROGRAM} cluster.certs"
 
     nodes: tuple[str, ...] = ()
     authority: bool = False
@@ -71,12 +72,12 @@ class RenewCertificates(Procedure[Premise]):
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab cluster.certs"
+        return f"{PROGRAM} cluster.certs"
 
     @property
     def afterwards(self) -> tuple[str, ...]:
         """Return what is to be done once it is through."""
-        return ("backup servers and API clients that check a fingerprint need the new one",)
+        return ("Update the fingerprint on backup servers and API clients that pin the old certificate.",)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
         """Yield nothing: what has to hold is a gate."""
@@ -89,10 +90,10 @@ class RenewCertificates(Procedure[Premise]):
         before = {}
         for name in order:
             if name not in there:
-                raise Refused(f"{name} is in no cluster yet: it gets its certificate when it joins")
+                raise Refused(f"{name} is not in the cluster yet; the node receives its certificate when it joins")
             found = checks.fingerprint(facts, name, NODE)
             if found is None:
-                raise Refused(f"the certificates of {name} were not read")
+                raise Refused(f"the certificates of {name} could not be read")
             before[name] = found
         return Premise(before, checks.fingerprint(facts, order[0], AUTHORITY) or "")
 
@@ -105,7 +106,7 @@ class RenewCertificates(Procedure[Premise]):
         first = next(iter(premise.before))
         return Step(
             id="authority",
-            title="make a new certificate authority for the cluster",
+            title="create a new cluster CA",
             reads=self.reads,
             gate=(
                 cluster_health.everyone_read,

@@ -9,6 +9,7 @@ from rich.text import Text
 
 from pvefleet.certificates.checks import NOW_DAYS, soon_days
 from pvefleet.certificates.report import AccountRow, AcmeReport, CertificateRow, CertificatesReport, OrderRow
+from pvefleet.core.program import PROGRAM
 from pvefleet.views.heading import print_heading, print_wrong
 from pvefleet.views.rows import Cell, Column, print_rows
 from pvefleet.views.words import count
@@ -22,12 +23,12 @@ _SERVED: dict[bool | None, Cell] = {True: ("yes", "good"), False: ("no", "unseen
 
 def print_certificates(report: CertificatesReport, console: Console) -> None:
     """Print the authority, a line per certificate, the fingerprints, and the findings."""
-    print_heading(report, [("Authority", _authority(report.authority))], console)
+    print_heading(report, [("Cluster CA", _authority(report.authority))], console)
     if report.certificates:
         console.print()
         columns = [Column("NODE"), Column("FILE"), Column("SERVED", gives=3, drops=True)]
         columns += [Column("DAYS LEFT", right=True), Column("SUBJECT", gives=1)]
-        columns += [Column("ISSUER", gives=2, free=True), Column("ALSO FOR", gives=4, free=True)]
+        columns += [Column("ISSUER", gives=2, free=True), Column("ALT NAMES", gives=4, free=True)]
         print_rows(columns, [_row(row, report.authority) for row in report.certificates], console)
     shown = [row for row in report.api if row.fingerprint]
     if shown:
@@ -42,7 +43,7 @@ def print_certificates(report: CertificatesReport, console: Console) -> None:
 
 def _authority(row: CertificateRow | None) -> Text:
     if row is None:
-        return Text("not seen", "unseen")
+        return Text("could not be read", "unseen")
     return Text(f"{common_name(row.subject)}, {count(row.days_left, 'day')} left")
 
 
@@ -51,7 +52,7 @@ def _row(row: CertificateRow, authority: CertificateRow | None) -> list[Cell]:
     name = row.path.rpartition("/")[2]
     days, subject = (str(row.days_left), style), common_name(row.subject)
     others = [one for one in row.names if one not in _EVERYWHERE and one != subject]
-    issuer = "the cluster" if authority and row.issuer == authority.subject else common_name(row.issuer)
+    issuer = "cluster CA" if authority and row.issuer == authority.subject else common_name(row.issuer)
     return [row.node, name, _SERVED[row.served], days, subject, issuer, " ".join(others)]
 
 
@@ -64,15 +65,15 @@ def common_name(distinguished: str) -> str:
 def print_acme(report: AcmeReport, console: Console) -> None:
     """Print the accounts, the plugins, a line per node, and the findings."""
     lines = [("Account", _account(row)) for row in report.accounts]
-    lines = lines or [("Account", Text("none: fab cluster.acme-register", "unseen"))]
+    lines = lines or [("Account", Text(f"none; to register one: {PROGRAM} cluster.acme-register MAIL", "unseen"))]
     plugins = ", ".join(f"{one.name} ({one.api or one.kind})" for one in report.plugins)
     print_heading(report, [*lines, ("Plugins", Text(plugins or "?"))], console)
     if report.nodes:
         console.print()
         columns = [Column("NODE"), Column("ACCOUNT", gives=2, drops=True), Column("DOMAINS")]
         columns += [
-            Column("SIGNED BY", gives=1, free=True),
-            Column("LEFT", right=True),
+            Column("ISSUER", gives=1, free=True),
+            Column("EXPIRES IN", right=True),
             Column("LAST ORDER", gives=3, below=True),
         ]
         print_rows(columns, [_order(row) for row in report.nodes], console)
@@ -81,7 +82,7 @@ def print_acme(report: AcmeReport, console: Console) -> None:
 
 
 def _account(row: AccountRow) -> Text:
-    return Text.assemble(f"{row.name}: {row.directory}", (" (for trying)", "warn") if row.staging else "")
+    return Text.assemble(f"{row.name}: {row.directory}", (" (staging, for tests only)", "warn") if row.staging else "")
 
 
 def _order(row: OrderRow) -> list[Cell]:

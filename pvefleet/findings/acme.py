@@ -6,27 +6,29 @@ from pvefleet.findings.kind import Kind
 
 ORDER_UNTRIED = Kind(
     "ACM-W-0001",
-    "an order was not tried at the staging directory",
-    "Let's Encrypt counts failures: after five within an hour it refuses an account's orders for a domain. Its "
-    "staging directory is there for trying, and this node has no certificate for these domains from either yet.",
-    "Without an account there, first: fab cluster.acme-register MAIL. Then try it: fab -H {subject} "
-    "cluster.acme-order --account {account} {domains}",
+    "ACME order has not been tested against the staging directory",
+    "Let's Encrypt rate-limits failed validations: after five within an hour, it rejects the account's orders for "
+    "that domain. The staging directory is meant for testing, and this node has no staging or production certificate "
+    "for these domains yet.",
+    "If you have no staging account, register one first: `pvefleet cluster.acme-register MAIL`. Then test the order: "
+    "`pvefleet -H {subject} cluster.acme-order --account {account} {domains}`",
     acceptable=True,
 )
 
 ORDER_LACKS_PARTS = Kind(
     "ACM-W-0002",
-    "a node orders with what is not there",
-    "Its settings name an account or a plugin that the cluster does not have: no order and no renewal succeeds.",
-    "Order with an account and a plugin that are there: fab cluster.acme-status",
+    "ACME account or plugin does not exist",
+    "The node's ACME settings refer to an account or plugin that the cluster does not have, so all certificate orders "
+    "and renewals fail.",
+    "Order the certificate with an existing account and plugin. List them: `pvefleet cluster.acme-status`",
     acceptable=True,
 )
 
 ORDER_FAILED = Kind(
     "ACM-W-0003",
-    "the last order failed",
-    "The node's last order or renewal at its ACME authority did not succeed. Proxmox VE tries renewals once a day, "
-    "from 30 days before the end.",
-    "Once that is mended: fab -H {subject} cluster.acme-order",
+    "last ACME order failed",
+    "The node's most recent ACME certificate order or renewal failed. Proxmox VE attempts a renewal once a day, "
+    "starting 30 days before the certificate expires.",
+    "Fix the error shown in the evidence, then order the certificate again: `pvefleet -H {subject} cluster.acme-order`",
     acceptable=True,
 )

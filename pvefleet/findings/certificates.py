@@ -4,65 +4,66 @@ from __future__ import annotations
 
 from pvefleet.findings.kind import Kind
 
-_RENEW = "fab -H {subject} cluster.renew-certs"
-
 CERTIFICATE_ENDS_SOON = Kind(
     "CRT-W-0001",
-    "certificate ends soon",
-    "It ends within 30 days; a node's own one within 13, although Proxmox VE renews it two weeks before its end "
-    "by a timer.",
-    _RENEW,
+    "certificate expires soon",
+    "The certificate expires within 30 days. For a node certificate (pve-ssl.pem), the threshold is 13 days, because "
+    "Proxmox VE should have renewed it automatically two weeks before it expires.",
+    "Renew the node certificate: `pvefleet -H {subject} cluster.renew-certs`",
     acceptable=True,
 )
 
 CERTIFICATE_ENDED = Kind(
     "CRT-E-0002",
-    "certificate has ended or is about to",
-    "It has ended, or ends within 7 days: joins, API and consoles fail with it. A node's own one gets there only "
-    "where the timer pve-daily-update does not do its work.",
-    _RENEW,
+    "certificate has expired or is about to expire",
+    "The certificate has expired or expires within 7 days. An expired certificate breaks joins, API access and "
+    "consoles. For a node certificate (pve-ssl.pem), this means that the pve-daily-update timer has failed to renew "
+    "it.",
+    "Renew the node certificate: `pvefleet -H {subject} cluster.renew-certs`",
     acceptable=True,
 )
 
 CERTIFICATE_MISSING = Kind(
     "CRT-W-0003",
     "certificate is missing",
-    "pveproxy does not start without it, and other nodes cannot reach this one's API.",
-    "On {subject}: pvecm updatecerts && systemctl reload-or-restart pveproxy",
+    "pveproxy does not start without the certificate, so other nodes cannot reach this node's API.",
+    "Generate the certificate on {subject}: `pvecm updatecerts && systemctl reload-or-restart pveproxy`",
     acceptable=True,
 )
 
 AUTHORITY_ENDS_SOON = Kind(
     "CRT-W-0004",
-    "the cluster's certificate authority ends soon",
-    "It ends within 60 days. Proxmox VE never renews it, and with less than 14 days left it signs no certificate "
-    "any more: no node can join, none is renewed.",
-    "Make a new one, and every node's certificate. All fingerprints change: fab cluster.renew-certs --authority",
+    "cluster CA certificate expires soon",
+    "The cluster CA expires within 60 days. Proxmox VE never renews the CA, and stops signing certificates when less "
+    "than 14 days remain. From then on, nodes cannot join and node certificates are not renewed.",
+    "Create a new CA and new certificates for all nodes, which changes all fingerprints: `pvefleet "
+    "cluster.renew-certs --authority`",
     acceptable=True,
 )
 
 OTHER_CERTIFICATE_SERVED = Kind(
     "CRT-W-0005",
-    "pveproxy serves another certificate than its file",
-    "It reads its certificate when it starts or reloads. Joins and API clients that check the file's fingerprint "
-    "are refused until then.",
-    "On {subject}: systemctl reload-or-restart pveproxy",
+    "pveproxy serves a certificate that differs from its certificate file",
+    "pveproxy reads its certificate only when it starts or reloads. Until then, joins and API clients that expect the "
+    "file's fingerprint fail.",
+    "Reload pveproxy on {subject}: `systemctl reload-or-restart pveproxy`",
     acceptable=True,
 )
 
 CERTIFICATE_OF_OTHER_AUTHORITY = Kind(
     "CRT-W-0006",
-    "a node's certificate is not signed by the cluster's authority",
-    "It is of an authority that was replaced, or of another cluster. Other nodes do not trust it, and Proxmox VE "
+    "node certificate is not signed by the cluster CA",
+    "The certificate was issued by a previous CA or by another cluster. Other nodes do not trust it, and Proxmox VE "
     "does not renew it.",
-    "fab -H {subject} cluster.renew-certs",
+    "Issue a new node certificate: `pvefleet -H {subject} cluster.renew-certs`",
     acceptable=True,
 )
 
 NO_CERTIFICATE_SERVED = Kind(
     "CRT-W-0007",
-    "pveproxy serves no certificate",
-    "Nothing answers on the API's port: no web interface, no join through this node.",
-    "On {subject}: systemctl restart pveproxy; journalctl -u pveproxy -n 50",
+    "pveproxy does not serve a certificate",
+    "The API port does not respond, so the web interface is unavailable on this node and other nodes cannot join "
+    "through it.",
+    "Restart pveproxy and check its log on {subject}: `systemctl restart pveproxy; journalctl -u pveproxy -n 50`",
     acceptable=True,
 )
