@@ -6,18 +6,18 @@ from pvefleet.app.task import fleet
 
 @fleet(reads=True, local=True)
 def status(c):
-    """Show HA: manager, guests, rules, nodes.
+    """Show the HA manager, resources and rules.
 
-    Guests with their state and place, nodes with agent and watchdog. Whether a
-    rule is satisfied, violated or followed as well as can be is computed here
-    from where the guests are; PVE does not tell. Everything comes from files: it
-    needs neither the API nor quorum. Times are compared with the clock of the
-    node that wrote them; the watchdog is looked at on each node. On a node: inv
-    ha.status shows its view alone.
-    Exit codes: 0 healthy, 4 warnings, 5 critical, 11 none read, 13 not clear.
+    Lists the CRM master, each HA resource with its state and node, and each
+    node's LRM and watchdog. Rule compliance (satisfied, best effort, violated) is
+    computed from where the guests run; Proxmox VE does not report it. Needs
+    neither the API nor quorum. Timestamps are compared with the clock of the node
+    that wrote them. Run on a node, the command shows only that node's view.
+    Exit codes: 0 healthy, 4 warnings, 5 critical, 11 no node reachable, 13
+    unparsable output.
 
-      fab ha.status
-      fab -H @prod ha.status --json
+      pvefleet ha.status
+      pvefleet -H @prod ha.status --json
     """
     from pvefleet.ha.status_command import ha_status
 
@@ -26,12 +26,12 @@ def status(c):
 
 @fleet(reads=True, local=True)
 def rules(c):
-    """Show every HA rule and who follows it.
+    """Show HA rules and whether they are satisfied.
 
-    Proxmox VE 9: the verdict for each guest, and rules that cannot be followed. A
-    higher priority is preferred. Strict is what a node affinity rule can be;
-    rules among guests always are.
-    Exit codes: as ha.status, for rules and what could not be read.
+    For Proxmox VE 9. Shows the compliance of each resource, and rules that the
+    CRM ignores because of conflicts. Nodes with a higher priority are preferred.
+    A node affinity rule can be strict; a resource affinity rule always is.
+    Exit codes: as for ha.status, counting only rules and unreadable sources.
     """
     from pvefleet.facts.section import Section
     from pvefleet.ha.checks import ha_rules_report
@@ -41,12 +41,12 @@ def rules(c):
 
 @fleet(reads=True, local=True)
 def groups(c):
-    """Show every HA group and who follows it.
+    """Show HA groups and whether they are satisfied.
 
-    Proxmox VE 8, or not migrated yet: the verdict for each guest. A higher
-    priority is preferred: 1,2,3 puts guests on the third node. Proxmox VE 9 has
-    rules instead: ha.rules.
-    Exit codes: as ha.status, for groups and what could not be read.
+    For Proxmox VE 8, and for groups not yet migrated to rules (see ha.rules).
+    Shows the compliance of each resource. Nodes with a higher priority are
+    preferred: with priorities 1,2,3, guests run on the third node.
+    Exit codes: as for ha.status, counting only groups and unreadable sources.
     """
     from pvefleet.facts.section import Section
     from pvefleet.ha.checks import ha_groups_report
@@ -54,31 +54,31 @@ def groups(c):
     return ha_groups_report(c.fleet.facts(Section.HA))
 
 
-_GUESTS = "Which guests: 100,200-220,web*,@node-X,@tag-X,@pool-X; a leading - excludes."
+_GUESTS = "Guests to select: 100,200-220,web*,@node-X,@tag-X,@pool-X. A leading - excludes."
+_STATE = "Requested state: started, stopped, disabled or ignored."
 _OPTIONS = {
-    "failback": "Does it move back to a better node? yes or no.",
-    "max_restart": "So many more tries to start it on one node.",
-    "max_relocate": "So many more tries to start it on another.",
-    "comment": "What else is to be known; '' for none.",
+    "failback": "Move the guest back when a node with higher priority is available: yes or no.",
+    "max_restart": "Maximum number of restarts on the same node after a failed start.",
+    "max_relocate": "Maximum number of relocations to another node after a failed start.",
+    "comment": "Description of the HA resource; '' removes it.",
 }
 
 
 @fleet(
     names=("guests",),
     changes=True,
-    help={"guests": _GUESTS, "state": "started, stopped, disabled or ignored; default: as it is now.", **_OPTIONS},
+    help={"guests": _GUESTS, "state": f"{_STATE} Default: the guest's current state.", **_OPTIONS},
 )
 def add(c, guests, state="", failback=None, max_restart=None, max_relocate=None, comment=None):  # noqa: ARG001
-    """Put guests under HA.
+    """Add guests as HA resources.
 
-    HA restarts them, and starts them elsewhere when their node dies. Each goes on
-    as it is: none is powered on or off unless --state says so. What keeps one
-    from running on another node is said before. Done is when the HA manager says
-    so.
+    HA restarts these guests, and recovers them on another node if their node
+    fails. No guest is started or stopped unless you pass --state. The plan warns
+    about guests that cannot start on another node. Waits for the CRM to confirm.
     Exit codes: 0 done, 2 no such guest, 3 refused, 20 stopped midway.
 
-      fab ha.add 100,105 --plan
-      fab ha.add @tag-prod --max-restart 2
+      pvefleet ha.add 100,105 --plan
+      pvefleet ha.add @tag-prod --max-restart 2
     """
     from pvefleet.ha import guests_command
 
@@ -86,22 +86,17 @@ def add(c, guests, state="", failback=None, max_restart=None, max_relocate=None,
     return guests_command.add(guests, state=state, **options)
 
 
-@fleet(
-    name="set",
-    names=("guests",),
-    changes=True,
-    help={"guests": _GUESTS, "state": "started, stopped, disabled or ignored.", **_OPTIONS},
-)
+@fleet(name="set", names=("guests",), changes=True, help={"guests": _GUESTS, "state": _STATE, **_OPTIONS})
 def set_(c, guests, state="", failback=None, max_restart=None, max_relocate=None, comment=None):  # noqa: ARG001
-    """Change what HA does with guests.
+    """Change the state or options of HA resources.
 
-    stopped and disabled shut a guest down, and the plan says so; a disabled one
-    is not taken along when its node dies. To have HA keep its hands off a guest
-    that runs on: ha.disable.
-    Exit codes: 0 done, 2 not under HA, 3 refused, 20 stopped midway.
+    The requested states stopped and disabled shut the guest down. A disabled
+    resource is not moved when its node fails. To keep a guest running without HA
+    management, use ha.disable.
+    Exit codes: 0 done, 2 not an HA resource, 3 refused, 20 stopped midway.
 
-      fab ha.set 100 --failback no
-      fab ha.set 100 --state stopped
+      pvefleet ha.set 100 --failback no
+      pvefleet ha.set 100 --state stopped
     """
     from pvefleet.ha import guests_command
 
@@ -111,13 +106,13 @@ def set_(c, guests, state="", failback=None, max_restart=None, max_relocate=None
 
 @fleet(names=("guests",), changes=True, help={"guests": _GUESTS})
 def disable(c, guests):  # noqa: ARG001
-    """Let HA keep its hands off guests for a time.
+    """Set HA resources to ignored; guests stay up.
 
-    They run on, and keep their options and rules; nobody restarts or recovers
-    them until ha.enable. Proxmox VE calls it ignored.
-    Exit codes: 0 done, 2 not under HA, 3 refused, 20 stopped midway.
+    The guests keep running, and keep their HA options and rules. HA does not
+    restart or recover them until you run ha.enable.
+    Exit codes: 0 done, 2 not an HA resource, 3 refused, 20 stopped midway.
 
-      fab ha.disable 100
+      pvefleet ha.disable 100
     """
     from pvefleet.ha.manage_guests import DisableGuests
 
@@ -126,12 +121,12 @@ def disable(c, guests):  # noqa: ARG001
 
 @fleet(names=("guests",), changes=True, help={"guests": _GUESTS})
 def enable(c, guests):  # noqa: ARG001
-    """Let HA look after guests again.
+    """Resume HA management of ignored resources.
 
-    One that runs is kept running, one that is off stays off.
-    Exit codes: 0 done, 2 not under HA, 3 refused, 20 stopped midway.
+    A running guest gets the requested state started, a stopped guest stopped.
+    Exit codes: 0 done, 2 not an HA resource, 3 refused, 20 stopped midway.
 
-      fab ha.enable 100
+      pvefleet ha.enable 100
     """
     from pvefleet.ha.manage_guests import EnableGuests
 
@@ -140,28 +135,29 @@ def enable(c, guests):  # noqa: ARG001
 
 @fleet(names=("guests",), changes=True, help={"guests": _GUESTS})
 def remove(c, guests):  # noqa: ARG001
-    """Take guests out of HA: they go on as they are.
+    """Remove guests from HA without stopping them.
 
-    They leave their rules first; a rule that is left with too few is removed.
+    The resources are first removed from their HA rules. A rule that is left with
+    too few resources is deleted.
     Exit codes: 0 done, 2 no such guest, 3 refused, 20 stopped midway.
 
-      fab ha.remove 100
+      pvefleet ha.remove 100
     """
     from pvefleet.ha.manage_guests import RemoveGuests
 
     return RemoveGuests(guests)
 
 
-@fleet(changes=True, help={"ignore": "Its guests may be started, stopped and moved by hand meanwhile."})
+@fleet(changes=True, help={"ignore": "Allow HA guests to be started, stopped and migrated manually while disarmed."})
 def disarm(_c, ignore=False):
-    """Switch HA off for work on the whole cluster.
+    """Disarm HA for cluster-wide maintenance.
 
-    Guests run on; no node resets itself, and nobody recovers them until ha.arm.
-    Every report warns of it. Done is when every node has let go of its watchdog.
-    Before Proxmox VE 9.2, HA's services are stopped for that, in order.
-    Exit codes: 0 done, 3 refused, 21 it is not disarmed.
+    Guests keep running. Until ha.arm, no node is fenced, no guest is recovered,
+    and every report shows a warning. Waits until every node has released its
+    watchdog. Before Proxmox VE 9.2, this stops all LRMs and then all CRMs.
+    Exit codes: 0 done, 3 refused, 21 HA is not disarmed.
 
-      fab ha.disarm
+      pvefleet ha.disarm
     """
     from pvefleet.ha.disarm import DisarmHa
 
@@ -171,17 +167,17 @@ def disarm(_c, ignore=False):
 @fleet(
     changes=True,
     iterable=("off",),
-    help={"off": "NODE=HOW: this node is off, and how that is known. Repeatable; not needed where its BMC proves it."},
+    help={"off": "NODE=REASON: state how you know that NODE is powered off, unless its BMC confirms it. Repeatable."},
 )
 def arm(c, off):
-    """Switch HA on again.
+    """Arm HA again after ha.disarm.
 
-    Only in one cluster with quorum, while every node is there or proven down: HA
-    would start the guests of one that is only cut off a second time.
-    Exit codes: 0 done, 3 refused, 21 it is not armed.
+    Requires a single quorate partition, with every node online or confirmed down.
+    Otherwise HA could start the guests of an isolated node a second time.
+    Exit codes: 0 done, 3 refused, 21 HA is not armed.
 
-      fab ha.arm
-      fab ha.arm --off pve03='its console is dark'
+      pvefleet ha.arm
+      pvefleet ha.arm --off pve03='power cables unplugged'
     """
     from pvefleet.app.expected_votes import stated_off
     from pvefleet.ha.disarm import ArmHa
@@ -193,34 +189,34 @@ def arm(c, off):
     names=("node", "switch"),
     targets=Targets.ONE,
     changes=True,
-    help={"switch": "on: every guest leaves the node. off: they come back."},
+    help={"switch": "on: move all guests off the node. off: move them back."},
 )
 def maintenance(c, switch):
-    """Put a node into maintenance, or end it.
+    """Enable or disable node maintenance mode.
 
-    The same as node.drain and node.undrain.
-    Exit codes: 0 done, 3 refused, 20 some guests have not moved.
+    The same as node.drain (on) and node.undrain (off).
+    Exit codes: 0 done, 3 refused, 20 some guests were not moved.
 
-      fab ha.maintenance pve02 on
+      pvefleet ha.maintenance pve02 on
     """
     from pvefleet.drain.command import maintenance as meant
 
     return meant(c.fleet, switch)
 
 
-_GUEST = "Its number or its name."
+_GUEST = "VMID or name of the guest."
 
 
-@fleet(names=("guest", "to"), changes=True, help={"guest": _GUEST, "to": "The node that takes it."})
+@fleet(names=("guest", "to"), changes=True, help={"guest": _GUEST, "to": "Target node."})
 def migrate(c, guest, to):
-    """Have HA migrate one of its guests.
+    """Migrate an HA resource to another node.
 
-    A machine that runs goes live, a container by a short stop. Said before: who
-    goes along, who is in the way, and whether HA would move it back. The order is
-    sent again where HA loses it; a refusal is told in HA's own words.
-    Exit codes: 0 done, 2 not under HA, 3 refused, 21 it has not gone.
+    A running VM is live-migrated; a container is restarted on the target. The
+    plan shows which resources move with it, which resources block it, and whether
+    HA would move it back. A lost CRM command is sent again.
+    Exit codes: 0 done, 2 not an HA resource, 3 refused, 21 guest not moved.
 
-      fab ha.migrate 100 pve03
+      pvefleet ha.migrate 100 pve03
     """
     from pvefleet.drain.move_command import target
     from pvefleet.drain.move_guest import MigrateGuest
@@ -228,16 +224,16 @@ def migrate(c, guest, to):
     return MigrateGuest(guest, target(c.fleet, to))
 
 
-@fleet(names=("guest", "to"), changes=True, help={"guest": _GUEST, "to": "The node that takes it."})
+@fleet(names=("guest", "to"), changes=True, help={"guest": _GUEST, "to": "Target node."})
 def relocate(c, guest, to):
-    """Have HA move a guest while it is off.
+    """Stop an HA resource and start it elsewhere.
 
-    HA shuts the guest down and starts it on the other node. A VM is stopped by
-    force after 60 s; a container is not. Use this for VMs that cannot migrate
-    live. Everything else is as with ha.migrate.
-    Exit codes: 0 done, 2 not under HA, 3 refused, 21 it has not gone.
+    HA shuts the guest down and starts it on the target node. A VM is stopped by
+    force after 60 s; a container is not. Use this for VMs that cannot be
+    live-migrated. Otherwise it works like ha.migrate.
+    Exit codes: 0 done, 2 not an HA resource, 3 refused, 21 guest not moved.
 
-      fab ha.relocate 100 pve03
+      pvefleet ha.relocate 100 pve03
     """
     from pvefleet.drain.move_command import target
     from pvefleet.drain.move_guest import RelocateGuest
@@ -245,7 +241,7 @@ def relocate(c, guest, to):
     return RelocateGuest(guest, target(c.fleet, to))
 
 
-_YES = "Do it without asking for consent."
+_YES = "Do not ask for confirmation."
 
 
 @fleet(
@@ -254,23 +250,23 @@ _YES = "Do it without asking for consent."
     iterable=("accept",),
     help={
         "guest": _GUEST,
-        "way": "Go this way out, by its name.",
-        "plan": "Show all ways; with --way, the plan of that one.",
+        "way": "Recovery option to apply: keep, restart, stop, widen or remove.",
+        "plan": "Show the recovery options; with --way, show the plan for that option.",
         "yes": _YES,
-        "accept": "Take a risk by name: CODE[:SUBJECT]=REASON. Repeatable.",
+        "accept": "Accept the risk of a finding: CODE[:SUBJECT]=REASON. Repeatable.",
     },
 )
 def recover(c, guest, accept, way="", plan=False, yes=False):
-    """Get a guest out of error or recovery.
+    """Fix an HA resource in error or recovery state.
 
-    Shows why HA gave it up, or which rule keeps it off every node, and the ways
-    out with what each costs. On a terminal it asks for one. Done is when the HA
-    manager says so.
-    Exit codes: 0 done, 2 no such guest or way, 3 refused, 20 stopped midway, 21
-    it does not run.
+    Shows why the resource is in error state, or which rule blocks its recovery,
+    and lists the recovery options with their impact. On a terminal, asks you to
+    choose an option. Waits for the CRM to confirm the result.
+    Exit codes: 0 done, 2 no such guest or option, 3 refused, 20 stopped midway,
+    21 the guest is not running.
 
-      fab ha.recover 100
-      fab ha.recover 100 --way keep --plan
+      pvefleet ha.recover 100
+      pvefleet ha.recover 100 --way keep --plan
     """
     from pvefleet.app.change import ChangeOptions
     from pvefleet.ha.recover_command import recover as lead
@@ -280,15 +276,15 @@ def recover(c, guest, accept, way="", plan=False, yes=False):
 
 
 _RULE = {
-    "name": "What it is called.",
-    "guests": "Which guests under HA: 100,105,web*,@node-X,@tag-X; a leading - excludes.",
-    "prefer": "Where they are to be, the best first: pve03,pve01. Alike: pve03/pve01.",
-    "avoid": "The nodes where they are not to be.",
-    "together": "Keep them on one node.",
-    "apart": "Keep each on a node of its own.",
-    "strict": "They may be nowhere else, even if that keeps them off.",
-    "comment": "What else is to be known; '' for none.",
-    "off": "Switched off: it is there, and has no effect.",
+    "name": "Name of the rule.",
+    "guests": "HA resources to select: 100,105,web*,@node-X,@tag-X. A leading - excludes.",
+    "prefer": "Preferred nodes, highest priority first: pve03,pve01. Equal priority: pve03/pve01.",
+    "avoid": "Nodes that the resources should not run on.",
+    "together": "Keep the resources on the same node (positive resource affinity).",
+    "apart": "Keep the resources on different nodes (negative resource affinity).",
+    "strict": "Never run the resources on other nodes, even if they then stay down.",
+    "comment": "Description; '' removes it.",
+    "off": "Disable the rule without deleting it.",
 }
 
 
@@ -296,16 +292,16 @@ _RULE = {
 def add_rule(
     _c, name, guests="", prefer="", avoid="", together=False, apart=False, strict=False, comment=None, off=False
 ):
-    """Make an HA rule: where, and with whom.
+    """Create a node or resource affinity rule.
 
-    A rule says where its guests may be, or keeps them together or apart. The plan
-    shows which guests HA moves because of it. A rule that Proxmox VE would store
-    and then ignore is refused, with the one that it is at odds with. Proxmox VE 8
-    has groups instead: ha.add-group.
+    A node affinity rule sets the nodes for its resources; a resource affinity
+    rule keeps them together or apart. The plan shows which guests HA will move.
+    A conflicting rule, which Proxmox VE would save and then ignore, is refused.
+    On Proxmox VE 8, use ha.add-group.
     Exit codes: 0 done, 2 no such guest or node, 3 refused, 20 stopped midway.
 
-      fab ha.add-rule db-apart --guests 104,105 --apart --plan
-      fab ha.add-rule web --guests @tag-web --prefer pve03,pve01
+      pvefleet ha.add-rule db-apart --guests 104,105 --apart --plan
+      pvefleet ha.add-rule web --guests @tag-web --prefer pve03,pve01
     """
     from pvefleet.ha import rules_command
 
@@ -315,11 +311,11 @@ def add_rule(
 
 _CHANGES = {
     **_RULE,
-    "guests": "All of its guests, in the place of those that it has.",
-    "add_guests": "Guests that come to it.",
-    "drop_guests": "Guests that leave it.",
-    "no_strict": "They may be elsewhere if they have to.",
-    "on": "Switched on again.",
+    "guests": "Replace the rule's resources with these guests.",
+    "add_guests": "HA resources to add.",
+    "drop_guests": "HA resources to remove.",
+    "no_strict": "Allow other nodes if no preferred node is available.",
+    "on": "Enable the rule again.",
 }
 
 
@@ -340,16 +336,16 @@ def set_rule(
     off=False,
     on=False,
 ):
-    """Change an HA rule: what is not named stays.
+    """Change an HA rule.
 
-    Guests can be added and dropped one by one. Shown and refused as by
-    ha.add-rule.
+    Settings that you do not pass are kept. The plan and the conflict checks are
+    the same as for ha.add-rule.
     Exit codes: 0 done, 2 no such rule, guest or node, 3 refused, 20 stopped
     midway.
 
-      fab ha.set-rule db-apart --add-guests 106
-      fab ha.set-rule web --prefer pve02,pve01 --strict
-      fab ha.set-rule web --off
+      pvefleet ha.set-rule db-apart --add-guests 106
+      pvefleet ha.set-rule web --prefer pve02,pve01 --strict
+      pvefleet ha.set-rule web --off
     """
     from pvefleet.ha import rules_command
 
@@ -360,11 +356,11 @@ def set_rule(
 
 @fleet(names=("name",), changes=True, help={"name": _RULE["name"]})
 def remove_rule(_c, name):
-    """Remove an HA rule: its guests stay under HA.
+    """Delete an HA rule; its resources stay in HA.
 
     Exit codes: 0 done, 2 no such rule, 3 refused, 20 stopped midway.
 
-      fab ha.remove-rule db-apart
+      pvefleet ha.remove-rule db-apart
     """
     from pvefleet.ha.manage_rules import RemoveRule
 
@@ -372,26 +368,26 @@ def remove_rule(_c, name):
 
 
 _GROUP = {
-    "name": "What it is called.",
-    "guests": "Which guests under HA are in it, and no others.",
+    "name": "Name of the group.",
+    "guests": "The complete list of HA resources in the group.",
     "prefer": _RULE["prefer"],
-    "avoid": "The nodes where they are not to be: all others are named.",
+    "avoid": "Nodes that the resources should not run on. The group lists all other nodes.",
     "strict": _RULE["strict"],
-    "failback": "Do they go back to a better node? yes or no.",
+    "failback": "Move the resources back when a node with higher priority is available: yes or no.",
     "comment": _RULE["comment"],
 }
 
 
 @fleet(names=("name",), changes=True, help=_GROUP)
 def add_group(_c, name, guests="", prefer="", avoid="", strict=False, failback="", comment=None):
-    """Make an HA group (Proxmox VE 8).
+    """Create an HA group (Proxmox VE 8).
 
-    A group says where its guests may be. The plan shows which guests HA moves
-    because of it. A guest has one group, and leaves the one that it was in.
-    Proxmox VE 9 has rules instead: ha.add-rule.
+    A group sets the nodes for its resources. The plan shows which guests HA will
+    move. A resource can be in only one group, so it leaves its previous group.
+    On Proxmox VE 9, use ha.add-rule.
     Exit codes: 0 done, 2 no such guest or node, 3 refused, 20 stopped midway.
 
-      fab ha.add-group web --guests 100,105 --prefer pve03,pve01
+      pvefleet ha.add-group web --guests 100,105 --prefer pve03,pve01
     """
     from pvefleet.ha import rules_command
 
@@ -419,11 +415,11 @@ def set_group(
 ):
     """Change an HA group (Proxmox VE 8).
 
-    Its nodes, or who is in it. What is not named stays.
+    Changes the group's nodes or resources. Settings you do not pass are kept.
     Exit codes: 0 done, 2 no such group, guest or node, 3 refused, 20 stopped
     midway.
 
-      fab ha.set-group web --add-guests 106
+      pvefleet ha.set-group web --add-guests 106
     """
     from pvefleet.ha import rules_command
 
@@ -434,12 +430,12 @@ def set_group(
 
 @fleet(names=("name",), changes=True, help={"name": _GROUP["name"]})
 def remove_group(_c, name):
-    """Remove an HA group (Proxmox VE 8).
+    """Delete an HA group (Proxmox VE 8).
 
-    Its guests stay under HA, and may be anywhere.
+    The group's resources stay in HA and can then run on any node.
     Exit codes: 0 done, 2 no such group, 3 refused, 20 stopped midway.
 
-      fab ha.remove-group web
+      pvefleet ha.remove-group web
     """
     from pvefleet.ha.manage_groups import RemoveGroup
 
@@ -450,26 +446,25 @@ def remove_group(_c, name):
     reads=True,
     local=True,
     help={
-        "lost": "Nodes that die: pve02,pve03.",
-        "drain": "Nodes that are put into maintenance.",
-        "add_rule": "The name of a rule, with the options of ha.add-rule.",
+        "lost": "Simulate the failure of these nodes: pve02,pve03.",
+        "drain": "Simulate maintenance mode on these nodes.",
+        "add_rule": "Simulate a new rule with this name. Takes the options of ha.add-rule.",
         **{name: _RULE[name] for name in ("guests", "prefer", "avoid", "together", "apart", "strict")},
     },
 )
 def what_if(
     c, lost="", drain="", add_rule="", guests="", prefer="", avoid="", together=False, apart=False, strict=False
 ):
-    """Show where guests would go if nodes were lost.
+    """Simulate a node failure, drain or new HA rule.
 
-    Or drained, or if there were another rule; all of it together, too. For every
-    guest under HA where it would be and what would keep it from there, and what
-    becomes of the others. It changes nothing. It is an estimate: the HA manager's
-    way to choose nodes, played through.
-    Exit codes: 0 every guest would have its place, 2 no such node or guest, 4
-    some would not, 5 the rest would have no quorum, 11 none read.
+    Scenarios can be combined. Shows the target node of each HA resource, what
+    would block it, and what happens to non-HA guests. Makes no changes. The
+    result is an estimate based on the CRM's node selection algorithm.
+    Exit codes: 0 every resource has a node, 2 no such node or guest, 4 some
+    resources have no node, 5 quorum would be lost, 11 no node reachable.
 
-      fab ha.what-if --lost pve02
-      fab ha.what-if --add-rule db --guests 104,105 --apart --lost pve02
+      pvefleet ha.what-if --lost pve02
+      pvefleet ha.what-if --add-rule db --guests 104,105 --apart --lost pve02
     """
     from pvefleet.ha import rules_command
     from pvefleet.ha.what_if_command import suppose
@@ -481,20 +476,20 @@ def what_if(
 @fleet(
     follows=True,
     help={
-        "answers": "A TOML file with guests, prefer, apart and more, in place of questions.",
-        "language": "en or fr; default: as the environment says.",
-        "plan": "Ask and check, show what it would do, and end.",
+        "answers": "Read the answers from this TOML file (keys: guests, prefer, apart and others) instead of asking.",
+        "language": "en or fr. Default: the language of your locale.",
+        "plan": "Ask the questions, run the checks and show the plan; make no changes.",
         "yes": _YES,
     },
 )
 def wizard(c, answers="", language="", plan=False, yes=False):
-    """Put guests under HA by questions.
+    """Set up HA for guests interactively.
 
-    Which guests, where, together or apart. Shows what the cluster lacks for HA,
-    what would happen if each node were lost, and every command; then runs them.
-    Exit codes: 0 done, 3 refused, nothing changed, 20 stopped midway.
+    Asks which guests to add and which affinity rules to create. Checks the HA
+    requirements, simulates each node's failure, shows the commands and runs them.
+    Exit codes: 0 done, 3 refused (no changes were made), 20 stopped midway.
 
-      fab ha.wizard --plan
+      pvefleet ha.wizard --plan
     """
     from pvefleet.app.change import ChangeOptions
     from pvefleet.wizards.ha_command import wizard as lead

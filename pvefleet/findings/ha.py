@@ -6,343 +6,370 @@ from pvefleet.findings.kind import Kind
 
 HA_WITHOUT_MANAGER = Kind(
     "HAV-E-0001",
-    "nobody manages HA",
-    "Guests are under HA, but no HA manager reports: nothing is started, moved or recovered. After the death of "
-    "the manager's node another takes over within about three minutes.",
-    "Another takes over within three minutes. If none does: fab cluster.logs --unit pve-ha-crm --since 15m",
+    "no active CRM master",
+    "HA resources are configured, but no CRM master is updating the HA status, so HA starts, migrates and recovers "
+    "nothing. If the master's node has failed, another CRM takes over within about three minutes.",
+    "Wait three minutes for another CRM to become master. If none does, read the CRM log: `pvefleet cluster.logs "
+    "--unit pve-ha-crm --since 15m`",
 )
 
 HA_AGENT_SILENT = Kind(
     "HAV-E-0002",
-    "HA agent is silent",
-    "The agent (LRM) of a node that is in the cluster does not report: its guests are not watched, and orders for "
-    "them wait.",
-    "Never kill the agent: the watchdog would reset the node. On {subject}: systemctl status pve-ha-lrm "
-    "watchdog-mux; journalctl -u pve-ha-lrm -n 50",
+    "LRM is unresponsive",
+    "The LRM of a cluster member is not updating its status. The node's HA resources are not monitored, and HA "
+    "commands for them are not executed.",
+    "Never kill the LRM: the watchdog would reset the node. Check the LRM on {subject}: `systemctl status pve-ha-lrm "
+    "watchdog-mux; journalctl -u pve-ha-lrm -n 50`",
 )
 
 HA_GUEST_IN_ERROR = Kind(
     "HAV-E-0003",
-    "guest is in error",
-    "HA has given up on the guest and does not touch it until it was set to disabled.",
-    "To disable it shuts it down, where it still runs. Why HA gave it up, and the ways out: fab ha.recover {guest}",
+    "HA resource is in error state",
+    "HA does not manage a resource in error state until its requested state has been set to disabled.",
+    "Setting the resource to disabled clears the error, but shuts the guest down if it is still running. Show the "
+    "cause and the recovery options: `pvefleet ha.recover {guest}`",
 )
 
 HA_GUEST_IN_RECOVERY = Kind(
     "HAV-E-0004",
-    "guest waits for a node to run on",
-    "Its node was fenced, and no other node may take it. It waits for ever: until a node comes back, a rule "
-    "changes, or it is disabled.",
-    "Leave its configuration where it is: HA moves it. What keeps it off, and the ways out: fab ha.recover {guest}",
+    "HA resource has no recovery node",
+    "The resource's node was fenced, and no other node is eligible to run it. The resource stays in recovery state "
+    "until a node comes back, an HA rule is changed, or the resource is disabled.",
+    "Do not move the guest's configuration file; HA moves it during recovery. Show the cause and the recovery "
+    "options: `pvefleet ha.recover {guest}`",
 )
 
 FENCING_LATE = Kind(
     "HAV-E-0005",
-    "node is not fenced in time",
-    "Guests wait for their dead node to be fenced, longer than fencing takes.",
-    "Do nothing else before it is proven off: fab node.evidence {subject}",
+    "fencing is overdue",
+    "HA resources have been waiting for their failed node to be fenced for longer than fencing normally takes.",
+    "Before you do anything else, confirm that the node is down: `pvefleet node.evidence {subject}`",
 )
 
 WATCHDOG_WITHOUT_QUORUM = Kind(
     "HAV-E-0006",
-    "watchdog runs without quorum",
-    "An HA daemon holds the watchdog on a node without quorum: the machine resets itself within a minute.",
-    "Do not stop pve-ha-lrm or watchdog-mux: nothing stops the watchdog safely now. Bring quorum back: fab "
-    "cluster.links",
+    "watchdog is armed without quorum",
+    "An HA service has armed the watchdog on a node that is not quorate. The node will reset itself (self-fence) "
+    "within a minute.",
+    "Do not stop pve-ha-lrm or watchdog-mux: the watchdog cannot be disarmed safely now. To restore quorum, check the "
+    "corosync links: `pvefleet cluster.links`",
 )
 
 HA_AGENT_LOST_LOCK = Kind(
     "HAV-E-0007",
-    "HA agent has lost its lock",
-    "The agent could not renew its lock although the node has quorum: the watchdog is about to reset the machine.",
-    "If /etc/pve takes no writes there, on {subject}: systemctl restart pve-cluster; journalctl -u pve-ha-lrm -n 50",
+    "LRM has lost its agent lock",
+    "The LRM could not renew its lock although the node is quorate. The watchdog is about to reset the node.",
+    "If /etc/pve is not writable, restart pmxcfs and read the LRM log on {subject}: `systemctl restart pve-cluster; "
+    "journalctl -u pve-ha-lrm -n 50`",
 )
 
 HA_DISARMED = Kind(
     "HAV-W-0008",
     "HA is disarmed",
-    "HA was switched off for a time: no guest is recovered, and orders to HA are dropped although the command "
-    "succeeds. It stays so over reboots.",
-    "Never while the node of an HA guest is away and not proven off. Once all are back: fab ha.arm",
+    "HA has been disarmed temporarily. No guest is recovered, and HA commands are dropped even though they exit "
+    "successfully. HA stays disarmed across reboots.",
+    "Never arm HA while a node with HA resources is offline and not confirmed down. When all nodes are back, arm HA: "
+    "`pvefleet ha.arm`",
     acceptable=True,
 )
 
 IN_MAINTENANCE = Kind(
     "HAV-W-0009",
-    "node is in maintenance",
-    "HA runs nothing there until the maintenance is ended; it outlives reboots. Guests that are not under HA stay "
-    "where they are.",
-    "When the work is done: fab node.undrain {subject}",
+    "node is in maintenance mode",
+    "HA runs no resources on the node until maintenance mode is disabled. The mode persists across reboots. Non-HA "
+    "guests are not moved.",
+    "When the maintenance is finished, return the node to service: `pvefleet node.undrain {subject}`",
     acceptable=True,
 )
 
 HA_AGENT_STOPPING = Kind(
     "HAV-W-0010",
-    "HA agent is being stopped",
-    "The agent is on its way out: in restart mode its guests are frozen and not recovered, in shutdown mode they "
-    "are stopped and recovered elsewhere.",
-    "If the node is not rebooting, on {subject}: systemctl start pve-ha-lrm",
+    "LRM is stopping",
+    "The LRM is in restart or shutdown mode. In restart mode, the node's HA resources are frozen and not recovered. "
+    "In shutdown mode, they are stopped and recovered on other nodes.",
+    "Unless the node is rebooting, start the LRM on {subject}: `systemctl start pve-ha-lrm`",
     acceptable=True,
 )
 
 HA_GUESTS_FROZEN = Kind(
     "HAV-W-0011",
-    "guests are frozen",
-    "A frozen guest is not recovered, even if its node dies.",
-    "They thaw once the agent is active again. On {subject}: systemctl status pve-ha-lrm; journalctl -u pve-ha-lrm "
-    "-n 50",
+    "HA resources are frozen",
+    "An HA resource in freeze state is not recovered, even if its node fails.",
+    "The resources leave the freeze state when the LRM is active again. Check the LRM on {subject}: `systemctl status "
+    "pve-ha-lrm; journalctl -u pve-ha-lrm -n 50`",
     acceptable=True,
 )
 
 HA_FAILOVER_UNDER_WAY = Kind(
     "HAV-W-0012",
-    "failover under way",
-    "The guests of a dead node wait for it to be fenced; that takes about two minutes, three if it was the "
-    "manager's node.",
-    "Start nothing by hand. See it end: fab ha.status --watch 10",
+    "HA failover in progress",
+    "The HA resources of a failed node are waiting for the node to be fenced. Fencing takes about two minutes, or "
+    "three if the node was the CRM master.",
+    "Do not start the guests manually. Watch the failover: `pvefleet ha.status --watch 10`",
     acceptable=True,
 )
 
 HA_MIGRATION_LONG = Kind(
     "HAV-W-0013",
-    "migration takes long",
-    "HA has been moving the guest for more than half an hour.",
-    "A guest that changes its memory faster than the network carries it never arrives. Its task, on {node}: pvenode "
-    "task list --source active --vmid {guest}",
+    "HA migration is taking too long",
+    "HA has been migrating the guest for more than 30 minutes.",
+    "A live migration never completes if the guest changes its memory faster than the network can transfer it. Check "
+    "the migration task on {node}: `pvenode task list --source active --vmid {guest}`",
     acceptable=True,
 )
 
 HA_GUEST_MISSING = Kind(
     "HAV-W-0014",
-    "guest does not exist",
-    "HA is configured for a guest that has no configuration file, or that is of the other type.",
-    "On {node}: ha-manager remove {subject}",
+    "HA resource has no guest",
+    "An HA resource refers to a guest that has no configuration file, or to a guest of the other type (VM or "
+    "container).",
+    "Remove the stale HA resource on {node}: `ha-manager remove {subject}`",
     acceptable=True,
 )
 
 HA_GUEST_ELSEWHERE = Kind(
     "HAV-W-0015",
-    "guest is not where HA believes",
-    "Its configuration file stands under another node than the HA manager thinks: somebody moved it by hand. The "
-    "agent will report the wrong node and the guest end in error.",
-    "Add it again once it has gone from ha.status, with the state that it has now. On {node}: ha-manager remove "
-    "{subject}",
+    "guest is not on the node that the CRM expects",
+    "The guest's configuration file is on a different node than the CRM has recorded, because the file was moved "
+    "manually. The LRM will report the wrong node, and the HA resource will enter the error state.",
+    "Remove the HA resource, wait until ha.status no longer lists it, and add it again with the guest's current "
+    "state. Remove it on {node}: `ha-manager remove {subject}`",
 )
 
 RULE_VIOLATED = Kind(
     "HAV-W-0016",
-    "rule is violated",
-    "A guest runs where a strict rule or a restricted group forbids it, or guests are not together or apart as "
-    "they must be.",
-    "HA moves them itself where it can. If it stays so: fab cluster.logs --unit pve-ha-crm --since 1h",
+    "HA rule is violated",
+    "An HA resource runs on a node that a strict node affinity rule or a restricted group forbids, or resources are "
+    "not together or apart as a resource affinity rule requires.",
+    "HA migrates the resources automatically where it can. If the violation persists, read the CRM log: `pvefleet "
+    "cluster.logs --unit pve-ha-crm --since 1h`",
     acceptable=True,
 )
 
 RULE_NAMES_UNKNOWN_NODE = Kind(
     "HAV-W-0017",
-    "rule names an unknown node",
-    "The node is not in the cluster: removed, or misspelt. The rule counts it all the same.",
-    "On {node}: {change}",
+    "HA rule lists an unknown node",
+    "An HA rule or group lists a node that is not in the cluster: the node was removed, or its name is misspelled. "
+    "The rule still counts that node.",
+    "Remove the unknown node from the rule or group, on {node}: `{change}`",
     acceptable=True,
 )
 
 RULE_NAMES_GUEST_OUTSIDE_HA = Kind(
     "HAV-W-0018",
-    "rule names a guest that is not under HA",
-    "The rule has no effect on it.",
-    "Take it out of {subject}, or put it under HA. On {node}: ha-manager add {guest}",
+    "HA rule lists a guest that is not an HA resource",
+    "An HA rule has no effect on a guest that is not an HA resource.",
+    "Remove the guest from rule {subject}, or add the guest as an HA resource on {node}: `ha-manager add {guest}`",
     acceptable=True,
 )
 
 RULE_NOT_FOLLOWED = Kind(
     "HAV-W-0019",
-    "rule is not followed",
-    "The rule cannot be followed, alone or beside another one, so the HA manager drops it.",
-    "Change {subject}, or the rule that it is at odds with: fab ha.rules",
+    "CRM ignores a conflicting HA rule",
+    "The rule cannot be satisfied, on its own or in combination with another rule, so the CRM ignores it.",
+    "Change rule {subject} or the rule that it conflicts with. List the rules: `pvefleet ha.rules`",
     acceptable=True,
 )
 
 RULE_WITHOUT_NODE = Kind(
     "HAV-W-0020",
-    "no node is left for a strict rule",
-    "None of the nodes that the rule allows can take guests now: whatever stops there stays down.",
-    "Bring one of its nodes back, or let {subject} have more of them: fab ha.status",
+    "strict HA rule has no available node",
+    "None of the nodes that the strict rule or restricted group allows is available. HA cannot restart its resources "
+    "if they stop.",
+    "Bring one of the allowed nodes back, or add nodes to {subject}. Check the state of the nodes: `pvefleet "
+    "ha.status`",
     acceptable=True,
 )
 
 GROUPS_AND_RULES_MIXED = Kind(
     "HAV-W-0021",
-    "groups and rules are mixed",
-    "Both groups.cfg and rules.cfg have content. Until the groups are migrated, rules cannot be changed.",
-    "Once every node has Proxmox VE 9, its HA manager turns groups into rules by itself. Who lacks it: fab "
-    "cluster.nodes",
+    "both HA groups and HA rules exist",
+    "Both groups.cfg and rules.cfg have entries. HA rules cannot be changed until the groups have been migrated to "
+    "rules.",
+    "The CRM migrates groups to rules automatically once every node runs Proxmox VE 9. Check the version of each "
+    "node: `pvefleet cluster.nodes`",
     acceptable=True,
 )
 
 GROUPS_NOT_MIGRATED = Kind(
     "HAV-W-0022",
-    "groups are not migrated to rules",
-    "Every node runs Proxmox VE 9, but the groups of version 8 are still there.",
-    "The HA manager does it once every node is online, no agent is in maintenance and nothing moves; groups without "
-    "guests are lost by it. What holds it up: fab cluster.logs --unit pve-ha-crm --since 1h",
+    "HA groups have not been migrated to rules",
+    "Every node runs Proxmox VE 9, but the HA groups from Proxmox VE 8 still exist.",
+    "The CRM migrates the groups once every node is online, no LRM is in maintenance mode and no resource is "
+    "migrating. Groups without resources are discarded. Find the cause of the delay in the CRM log: `pvefleet "
+    "cluster.logs --unit pve-ha-crm --since 1h`",
     acceptable=True,
 )
 
 RULES_BESIDE_OLD_NODES = Kind(
     "HAV-W-0023",
-    "rules beside old nodes",
-    "There are HA rules, but a node still runs Proxmox VE 8: an HA manager there ignores them all.",
-    "Finish the upgrade, and change neither groups nor rules before. Who lacks it: fab cluster.nodes",
+    "HA rules exist while a node runs Proxmox VE 8",
+    "HA rules are configured, but a node still runs Proxmox VE 8. A CRM master on that node ignores all rules.",
+    "Finish the upgrade before you change any HA group or rule. Check the version of each node: `pvefleet "
+    "cluster.nodes`",
     acceptable=True,
 )
 
 GROUP_MISSING = Kind(
     "HAV-W-0024",
-    "group does not exist",
-    "Guests under HA name a group that is not there: they are bound to no node.",
-    "Make the group, or take it out of its guests' settings. On {node}: ha-manager set {guest} --delete group",
+    "HA group does not exist",
+    "HA resources refer to a group that does not exist, so they can run on any node.",
+    "Create the group, or remove the group setting from each resource, on {node}: `ha-manager set {guest} --delete "
+    "group`",
     acceptable=True,
 )
 
 HA_ORDERS_NOT_TAKEN = Kind(
     "HAV-W-0025",
-    "orders to HA are not taken",
-    "Orders have been waiting for longer than the manager's round takes; the commands that gave them succeeded.",
-    "See what the manager does: fab cluster.logs --unit pve-ha-crm --since 15m",
+    "CRM commands are not being processed",
+    "Commands have been in the CRM queue for longer than one CRM cycle, although ha-manager reported success when it "
+    "queued them.",
+    "Read the CRM log: `pvefleet cluster.logs --unit pve-ha-crm --since 15m`",
     acceptable=True,
 )
 
 HA_REPORT_FROM_FUTURE = Kind(
     "HAV-W-0026",
-    "HA report is from the future",
-    "The time of a report lies ahead of the clock it is compared with: locks age wrongly.",
-    "On {subject}: chronyc tracking",
+    "HA status timestamp is in the future",
+    "The timestamp of a CRM or LRM status is ahead of the clock that it is compared with. With such a time drift, HA "
+    "locks expire at the wrong time.",
+    "Check the time synchronization on {subject}: `chronyc tracking`",
     acceptable=True,
 )
 
 HA_DAEMON_DOWN = Kind(
     "HAV-W-0027",
-    "HA daemon does not run",
-    "Without pve-ha-crm the node cannot take over as manager; without watchdog-mux its agent cannot become active.",
-    "On {subject}: systemctl start {units}",
+    "HA service is not running",
+    "Without pve-ha-crm, the node cannot become CRM master. Without watchdog-mux, the node's LRM cannot become active.",
+    "Start the HA services on {subject}: `systemctl start {units}`",
     acceptable=True,
 )
 
 HA_AGENT_WITHOUT_WATCHDOG = Kind(
     "HAV-W-0028",
-    "active agent without watchdog",
-    "The agent says that it is active, but nothing holds the watchdog: the node would not reset itself, and its "
-    "guests could run twice.",
-    "On {subject}: journalctl -u watchdog-mux -n 50",
+    "LRM is active without a watchdog",
+    "The LRM reports that it is active, but the watchdog is not armed. The node would not self-fence, so its guests "
+    "could run on two nodes at once.",
+    "Read the watchdog-mux log on {subject}: `journalctl -u watchdog-mux -n 50`",
 )
 
 HA_CONFIGURATIONS_DIFFER = Kind(
     "HAV-W-0029",
-    "copies of the HA configuration differ",
-    "The node's /etc/pve/ha is not that of the node that speaks for the cluster: it is cut off, or pmxcfs lags.",
-    "If it stays so after ten seconds, on {subject}: systemctl status pve-cluster; journalctl -u pve-cluster -n 50",
+    "HA configuration differs between nodes",
+    "The node's /etc/pve/ha differs from that of the node used for this report. Either the node is isolated, or its "
+    "pmxcfs is lagging.",
+    "If the difference persists after ten seconds, check pmxcfs on {subject}: `systemctl status pve-cluster; "
+    "journalctl -u pve-cluster -n 50`",
 )
 
 IDLE_HA_AGENT_SILENT = Kind(
     "HAV-W-0030",
-    "HA agent of a node without HA guests is silent",
-    "The agent (LRM) does not report: HA cannot start a guest there.",
-    "On {subject}: systemctl status pve-ha-lrm watchdog-mux; journalctl -u pve-ha-lrm -n 50",
+    "LRM is unresponsive on a node without HA resources",
+    "The LRM is not updating its status, so HA cannot start a guest on the node.",
+    "Check the LRM on {subject}: `systemctl status pve-ha-lrm watchdog-mux; journalctl -u pve-ha-lrm -n 50`",
     acceptable=True,
 )
 
 IGNORED_BY_HA = Kind(
     "HAV-I-0031",
-    "guests are ignored by HA",
-    "They are configured, but HA keeps its hands off: nobody restarts or recovers them.",
-    "Once they should be watched again, for each, on {node}: ha-manager set {guest} --state started",
+    "HA resources are set to ignored",
+    "HA does not restart or recover a resource whose requested state is ignored.",
+    "To have HA manage the resources again, set the requested state of each, on {node}: `ha-manager set {guest} "
+    "--state started`",
     acceptable=True,
 )
 
 FENCE_CFG_THERE = Kind(
     "HAV-I-0032",
-    "fence.cfg is there",
-    "Proxmox VE never uses it: it fences by watchdogs alone. Passwords in it are readable to whoever reads /etc/pve.",
-    "On {node}: rm /etc/pve/ha/fence.cfg",
+    "unused fence.cfg exists",
+    "Proxmox VE fences only by watchdog and never uses fence.cfg. Anyone who can read /etc/pve can read the passwords "
+    "in that file.",
+    "Delete the file on {node}: `rm /etc/pve/ha/fence.cfg`",
     acceptable=True,
 )
 
 GUESTS_SHUT_DOWN_BY_HA = Kind(
     "HAV-W-0033",
-    "HA shuts guests down",
-    "With the state stopped or disabled, HA shuts a guest down and keeps it off.",
-    "To have HA keep its hands off, and them run on: fab ha.disable {guests}",
+    "HA will shut down guests",
+    "When the requested state is stopped or disabled, HA shuts the guest down and keeps it stopped.",
+    "To keep the guests running without HA management, set them to ignored instead: `pvefleet ha.disable {guests}`",
 )
 
 GUEST_BOUND_TO_ITS_NODE = Kind(
     "HAV-W-0034",
-    "guest cannot be started on another node",
-    "HA restarts it on its own node. When that dies, HA tries the others in vain, and gives the guest up.",
-    "Move its disks to shared storage, or have them copied. Which copies there are: fab replication.list",
+    "guest cannot start on another node",
+    "HA can restart the guest only on its current node. If that node fails, the start fails on the other nodes, and "
+    "the HA resource enters the error state.",
+    "Move the guest's disks to shared storage, or replicate them. List the replication jobs: `pvefleet "
+    "replication.list`",
 )
 
 RULE_LOSES_GUEST = Kind(
     "HAV-W-0035",
-    "rule loses a guest",
-    "A guest that leaves HA leaves its rules, and one that joins a group leaves the one that it was in. A rule that is "
-    "left with too few guests is removed.",
-    "What is left of the rules: fab ha.rules",
+    "resource will be removed from an HA rule or group",
+    "A guest that is removed from HA is also removed from its rules, and a resource that joins a group leaves its "
+    "previous group. A rule that is left with too few resources is deleted.",
+    "Review the remaining rules: `pvefleet ha.rules`",
 )
 
 RULE_WOULD_BE_DROPPED = Kind(
     "HAV-E-0036",
-    "rule would not be followed",
-    "The rule would be at odds with itself or with others. Proxmox VE refuses to write some such rules, stores the "
-    "rest, and then ignores them without a word.",
-    "Change first what stands in its way: fab ha.rules",
+    "HA rule would conflict",
+    "The rule could not be satisfied, on its own or in combination with other rules. Proxmox VE rejects some such "
+    "rules; it saves the others and then silently ignores them.",
+    "Resolve the conflict first. List the existing rules: `pvefleet ha.rules`",
 )
 
 NODES_ALIKE = Kind(
     "HAV-I-0037",
-    "nodes are preferred alike",
-    "A guest that a rule keeps together with others, or apart from them, can prefer nodes, but not one to the next.",
-    "An order needs guests that are in no rule among guests. Who is in which: fab ha.rules",
+    "preferred nodes get equal priority",
+    "A resource in a resource affinity rule can have preferred nodes, but all of those nodes must have the same "
+    "priority.",
+    "To rank the nodes, remove the resources from all resource affinity rules. List the rules: `pvefleet ha.rules`",
 )
 
 GUESTS_WITHOUT_NODE = Kind(
     "HAV-W-0038",
-    "HA would have no node for guests",
-    "If it came to what is supposed, these guests would stay where they are, or down: no node may take them, or none "
-    "has what they need.",
-    "Widen their rules, or give them disks that other nodes have: shared ones, or a copy. Which rules: fab ha.rules",
+    "HA would find no node for some resources",
+    "In the simulated scenario, these HA resources would stay on their node or stay down. Either their rules allow no "
+    "other node, or the selected node lacks something that they need.",
+    "Allow more nodes in the rules of these resources, or put their disks on shared or replicated storage. List the "
+    "rules: `pvefleet ha.rules`",
 )
 
 NODE_TOO_SMALL = Kind(
     "HAV-W-0039",
-    "node would be too small",
-    "If it came to what is supposed, the guests that HA puts there need more memory than the node has to give: some "
-    "would not start, or it would swap.",
-    "Free memory there, or have some guests prefer another node. Who is there: fab guest.list @node-{subject}",
+    "node would run out of memory",
+    "In the simulated scenario, the guests that HA moves to the node need more memory than is available. Some guests "
+    "would not start, or the node would swap.",
+    "Free memory on {subject}, or make some guests prefer another node. List the node's guests: `pvefleet guest.list "
+    "@node-{subject}`",
 )
 
 REST_WITHOUT_QUORUM = Kind(
     "HAV-E-0040",
-    "the rest would have no quorum",
-    "HA would start nothing, and every node that has guests under HA would reset itself within a minute.",
-    "A QDevice or one more node gives the votes that are missing: fab cluster.qdevice-setup IP --install",
+    "remaining nodes would lose quorum",
+    "Without quorum, HA would start no guests, and every node with HA resources would reset itself (self-fence) "
+    "within a minute.",
+    "Add a node or a QDevice to provide the missing votes: `pvefleet cluster.qdevice-setup IP --install`",
 )
 
 HARDWARE_WATCHDOG_UNUSED = Kind(
     "HAV-W-0041",
-    "the hardware watchdog is not in use",
-    "The node is told to load one, and the kernel's own stands in for it: that resets no node whose kernel hangs. It "
-    "is taken only if no other watchdog is there when the node boots.",
-    "Once its module loads, a reboot takes it up. What the kernel says of it, on {subject}: journalctl -k -b -g "
-    "watchdog",
+    "hardware watchdog is not in use",
+    "A hardware watchdog module is configured, but the node uses the software watchdog (softdog), which cannot reset "
+    "a node whose kernel hangs. softdog is used only if no other watchdog is present when the node boots.",
+    "Make sure that the module loads, then reboot the node. Read the kernel's watchdog messages on {subject}: "
+    "`journalctl -k -b -g watchdog`",
     acceptable=True,
 )
 
 RULE_MOVES_UNFIT_GUEST = Kind(
     "HAV-W-0042",
-    "HA would move a guest that cannot migrate or start there",
+    "HA would move a guest to a node where it cannot migrate or start",
     "HA does not check disks, devices, bridges or files before it moves a guest, and it retries a failed migration "
     "without limit. HA shuts a container down before each attempt, so the container stays down or keeps restarting.",
-    "Remove the obstacle, choose other nodes, or add --accept HAV-W-0042:{subject}='why' to make the change anyway. "
-    "The current rules: fab ha.rules",
+    "Remove the obstacle, choose other nodes, or add --accept HAV-W-0042:{subject}=REASON to make the change anyway. "
+    "List the current rules: `pvefleet ha.rules`",
     acceptable=True,
 )

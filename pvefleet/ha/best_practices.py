@@ -59,7 +59,7 @@ class _Protected:
     @property
     def alone(self) -> tuple[str, ...]:
         """What keeps it on its node, a clause each. A copy that only some nodes lack is a finding of replication."""
-        bare = [] if self.copies else [f"{disk.key} is copied to no other node" for disk in self.wants.disks]
+        bare = [] if self.copies else [f"disk {disk.key} is local and not replicated" for disk in self.wants.disks]
         return *self.wants.bound, *bare, *self.wants.devices
 
 
@@ -130,8 +130,11 @@ def _room(facts: ClusterFacts, members: Membership, ha: HaView, protected: Seque
                 most[node] = max(most[node], more[node])
     for node, lost_ones in failing.items():
         which = lost_ones[0] if len(lost_ones) == 1 else f"one of {listed(lost_ones)}"
-        what = f"{node} would get guests with {size(most[node])} more, and has {size(free[node])} to give"
-        fix = "Free memory, or have some guests prefer another node. Who would go where: fab ha.what-if --lost {lost}"
+        what = f"HA would move guests with {size(most[node])} of memory to {node}, which has {size(free[node])} free"
+        fix = (
+            "Free memory on {subject}, or make some guests prefer another node. Simulate the failure: "
+            "`pvefleet ha.what-if --lost {lost}`"
+        )
         yield NODE_TOO_SMALL.finding(node, f"if {which} failed, {what}", fix=fix, lost=lost_ones[0])
 
 
@@ -154,7 +157,7 @@ def _alone(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[Fin
     found = [one for one in protected if one.others and one.alone]
     if found:
         fix, names = next(filter(None, (_way_out(facts, one) for one in found)), ("", {}))
-        message = f"{count(len(found), 'guest')} under HA cannot be started on another node: {_names(found)}"
+        message = f"{count(len(found), 'HA resource')} cannot start on another node: {_names(found)}"
         evidence = [f"{one.sid} {one.guest.name or ''}".rstrip() + f": {'; '.join(one.alone)}" for one in found]
         subject = facts.cluster or facts.here or "cluster"
         yield GUEST_BOUND_TO_ITS_NODE.finding(subject, message, _some(evidence), fix=fix, **names)
@@ -164,19 +167,21 @@ def _way_out(facts: ClusterFacts, one: _Protected) -> tuple[str, dict[str, Named
     """Return a fix for one guest, with its names; None where nothing was seen that would help."""
     vmid, node, conf = one.guest.vmid, one.guest.node, one.guest.conf
     if one.wants.devices:
-        fix = "If it needs what its node alone has, hold it there, and HA waits for the node: fab ha.add-rule {name} "
-        return f"{fix}--guests {{guest}} --prefer {{node}} --strict", {
-            "name": f"home-{vmid}",
-            "guest": vmid,
-            "node": node,
-        }
+        fix = (
+            "If the guest needs a device that only {node} has, restrict it to that node. HA then waits for the node "
+            "after a failure: `pvefleet ha.add-rule {name} --guests {guest} --prefer {node} --strict`"
+        )
+        return fix, {"name": f"home-{vmid}", "guest": vmid, "node": node}
     storages, working = view(facts).storages or {}, _working(facts)
     disks = list(local_disks(conf, storages)) if conf else []
     if not one.wants.bound:
         used = {disk.name.partition(":")[0] for disk in disks}
         target = next((other for other in sorted(one.others) if used <= working.get(other, frozenset())), "")
-        fix = "Move disks to shared storage, or have them copied to every node that may take the guest: fab "
-        return (f"{fix}replication.create {{guest}} {{node}}", {"guest": vmid, "node": target}) if target else None
+        fix = (
+            "Move the disks to shared storage, or replicate them to every node on which HA may start the guest: "
+            "`pvefleet replication.create {guest} {node}`"
+        )
+        return (fix, {"guest": vmid, "node": target}) if target else None
     machine = one.guest.type == "qemu"
     content = "images" if machine else "rootdir"
     shared = (
@@ -189,7 +194,7 @@ def _way_out(facts: ClusterFacts, one: _Protected) -> tuple[str, dict[str, Named
     if not place or not disk:
         return None
     move = ("qm", "disk", "move") if machine else ("pct", "move-volume")
-    fix = "Move disks to storage that the other nodes have, too. On {node}: {change}"
+    fix = "Move the disks to shared storage, on {node}: `{change}`"
     return fix, {"node": node, "change": (*move, str(vmid), disk, place, "--delete", "1")}
 
 
@@ -214,19 +219,22 @@ def _storages(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[
         given = frozenset(aliases.get(node, node) for node in storage.nodes) or wanted
         if left_out := wanted - given:
             nodes = [*storage.nodes, *(node.pve_name for node in facts.nodes if node.name in left_out)]
-            fix = "If they reach it, let them have it; else hold the guests to the others by a strict rule. On {node}: "
+            fix = (
+                "If those nodes cannot reach the storage, exclude them with a strict node affinity rule. Otherwise add "
+                "them to the storage's node list, on {node}: `pvesm set {subject} --nodes {nodes}`"
+            )
             yield GUEST_BOUND_TO_ITS_NODE.finding(
                 name,
-                f"{name} is not for {_where(left_out, users)}",
-                fix=f"{fix}pvesm set {{subject}} --nodes {{nodes}}",
+                f"storage {name} is not enabled on {_where(left_out, users)}",
+                fix=fix,
                 node=users[0].guest.node,
                 nodes=",".join(nodes),
             )
         if down := [node for node in sorted(wanted & given) if node in working and name not in working[node]]:
             yield GUEST_BOUND_TO_ITS_NODE.finding(
                 name,
-                f"{name} does not work on {_where(down, users)}",
-                fix="See why. On {node}: pvesm status --storage {subject}; journalctl -u pvestatd -n 50",
+                f"storage {name} is not active on {_where(down, users)}",
+                fix="Check the storage on {node}: `pvesm status --storage {subject}; journalctl -u pvestatd -n 50`",
                 node=down[0],
             )
 
@@ -240,12 +248,13 @@ def _devices(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[F
         there = having.get(name)
         if there and (lacking := frozenset(node for one in users for node in one.others) - there):
             fix = (
-                "Map one there as well, or hold the guests to the nodes that have it: fab ha.add-rule {name} --guests "
+                "Add a device of each missing node to the mapping, or restrict the guests to the nodes that have one: "
+                "`pvefleet ha.add-rule {name} --guests {guests} --prefer {nodes} --strict`"
             )
             yield GUEST_BOUND_TO_ITS_NODE.finding(
                 name,
-                f"{name} is mapped to no device of {_where(lacking, users)}",
-                fix=f"{fix}{{guests}} --prefer {{nodes}} --strict",
+                f"resource mapping {name} has no device on {_where(lacking, users)}",
+                fix=fix,
                 name=f"with-{name}",
                 guests=",".join(str(one.guest.vmid) for one in users if one.others & lacking),
                 nodes="/".join(sorted(there)),
@@ -266,7 +275,10 @@ def _other_needs(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterat
                 unfit[name][guest.sid] = fit.why
             else:
                 doubts[guest.guest.vmid] += fit.doubts
-    fix = "Provide what is missing on {subject}, or keep the guests away from it with a strict rule: fab ha.rules"
+    fix = (
+        "Provide what is missing on {subject}, or exclude that node with a strict node affinity rule. List the rules: "
+        "`pvefleet ha.rules`"
+    )
     for name, reasons in sorted(unfit.items()):
         message = f"HA may start {shortened(list(reasons))} on {name}, where the start would fail"
         evidence = [f"{sid}: {why}" for sid, why in reasons.items()]

@@ -12,6 +12,7 @@ from pvefleet.cluster.stopped_agents import is_told
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import named
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.evidence.checks import sentence
@@ -75,14 +76,13 @@ class DisarmHa(_SwitchHa):
         """Return the same, and what it comes to where the manager cannot be told."""
         if not premise.services:
             return self.summary
-        return (
-            f"disarm HA by stopping its services on {named(premise.services, 'node')}: guests run on, HA does nothing"
-        )
+        nodes = named(premise.services, "node")
+        return f"disarm HA by stopping the LRM and CRM on {nodes}; guests keep running without HA protection"
 
     @property
     def idle(self) -> str:
         """Why nothing has to be done."""
-        return "HA is disarmed, or has no guest"
+        return "HA is already disarmed or has no resources"
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return how HA is now, and whether its manager can be told."""
@@ -93,20 +93,21 @@ class DisarmHa(_SwitchHa):
 
     def told(self, premise: Premise) -> tuple[str, ...]:
         """Return how long it stays so, and what must not be done meanwhile."""
-        ways = ("no guest is recovered until fab ha.arm",)
+        ways = (f"HA recovers no guests until you arm it again: {PROGRAM} ha.arm",)
         if not premise.services or self.mode == "ignore":
             return ways
         return (
             *ways,
-            "what qm and pct are told about guests under HA waits until then; a node that shuts down or reboots kills "
-            "those that it runs",
+            "While HA is disarmed, qm and pct requests for HA resources stay queued. A node that shuts down or reboots "
+            "kills its running HA guests.",
         )
 
     def instead(self, step: str) -> tuple[str, ...]:  # noqa: ARG002
         """Return what to do about an agent that does not stop."""
         return (
-            "an agent waits for a guest that HA is moving: fab ha.status names it, and ha-manager set SID --state "
-            "ignored lets it go. Never kill an agent: that resets its node",
+            "Never kill an LRM: the watchdog would reset its node. An LRM does not stop while HA is migrating one of "
+            "its resources. To release that resource, run ha-manager set SID --state ignored. Find the resource: "
+            f"{PROGRAM} ha.status",
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
@@ -137,7 +138,7 @@ class ArmHa(_SwitchHa):
 
     def summary_of(self, premise: Premise) -> str:
         """Return the same, and what HA does at once."""
-        orders = f", which then carries out what waits: {', '.join(premise.waiting)}" if premise.waiting else ""
+        orders = f"; the CRM then runs its queued commands: {', '.join(premise.waiting)}" if premise.waiting else ""
         stopped = [promise for promise in premise.promises if not promise.running]
         if not stopped:
             return f"{self.summary}{orders}"
@@ -149,7 +150,7 @@ class ArmHa(_SwitchHa):
     @property
     def idle(self) -> str:
         """Why nothing has to be done."""
-        return "HA is armed"
+        return "HA is already armed"
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return how HA was disarmed: its manager was told, or its services were stopped, on some nodes at least."""
@@ -181,8 +182,9 @@ class ArmHa(_SwitchHa):
     def told(self, premise: Premise) -> tuple[str, ...]:
         """Return how guests are recovered that HA leaves with their dead node."""
         return tuple(
-            f"HA leaves {sid} frozen with its dead node. To have it recovered: ha-manager set {sid} --state ignored; "
-            f"once fab ha.status calls it ignored: ha-manager set {sid} --state started"
+            f"{sid} stays frozen because its node is down. To have HA recover it, run ha-manager set {sid} --state "
+            f"ignored, wait until {PROGRAM} ha.status shows it as ignored, then run: ha-manager set {sid} --state "
+            "started"
             for sid in premise.frozen
         )
 
@@ -207,5 +209,5 @@ def _pending_changes(facts: ClusterFacts, view: HaView) -> Iterator[GuestPromise
 def _view(facts: ClusterFacts) -> HaView:
     view = ha_view(facts, membership(facts))
     if view.files is None:
-        raise Refused("no node gave its copy of the HA files")
+        raise Refused("the HA configuration (/etc/pve/ha) could not be read on any node")
     return view

@@ -46,7 +46,7 @@ def findings(facts: ClusterFacts) -> Iterator[Finding]:
     for node in facts.seen:
         version = node.version.value.version if node.version.value else ""
         if version and stopped_ha.is_older(version):
-            message = f"{node.name} runs Proxmox VE {version}, whose HA manager cannot be told to disarm"
+            message = f"{node.name} runs Proxmox VE {version}, whose CRM does not support the disarm-ha command"
             yield HA_NOT_DISARMABLE.finding(node.name, message)
 
 
@@ -72,7 +72,7 @@ def disarm_step(through: str, mode: str = "freeze", *, stops: Sequence[str] = ()
     """
     step = Step(
         id="ha/disarm",
-        title="disarm HA: guests run on, nothing is fenced or recovered",
+        title="disarm HA: guests keep running, fencing and recovery are suspended",
         reads=_READS,
         gate=(cluster_health.members_whole, cluster_health.ha_settled, calm),
         act=(Command(through, ("ha-manager", "crm-command", "disarm-ha", mode), _SECONDS),),
@@ -124,21 +124,21 @@ def may_arm(facts: ClusterFacts) -> Verdict:
     away = expected.absent(facts)
     members = membership(facts)
     if members.main is None:
-        return unmet("no node says which members it sees")
+        return unmet("the corosync membership could not be read on any node")
     for node in facts.nodes:
         if node.name in away:
             continue
         if not node.read:
-            return unmet(f"{node.name} was not read: {node.error.message if node.error else 'no answer'}")
+            return unmet(f"{node.name} could not be read: {node.error.message if node.error else 'no response'}")
         status = node.quorum.value
         if status is None:
-            return unmet(f"corosync on {node.name} does not answer")
+            return unmet(f"corosync on {node.name} does not respond")
         if {one.nodeid for one in status.members} != set(members.main.members):
-            return unmet(f"{node.name} does not see the same members as the others")
+            return unmet(f"{node.name} reports a different corosync membership than the other nodes")
         if not status.quorate:
-            return unmet(f"{node.name} has no quorum")
+            return unmet(f"{node.name} is not quorate")
     if len({node.quorum.value.ring_id for node in facts.nodes if node.name not in away and node.quorum.value}) > 1:
-        return unmet("the nodes are in different rings")
+        return unmet("the nodes report different corosync ring IDs")
     proven = expected.absent_proven(facts, names=away)
     if not proven.met:
         return proven
@@ -150,7 +150,7 @@ def quiet(facts: ClusterFacts) -> Verdict:
     """Is no guest under HA on its way, being fenced or recovered?"""
     services = ha_view(facts, membership(facts)).services.values()
     moving = next((one for one in services if one.state in _MOVING), None)
-    return unmet(f"HA is busy with {moving.sid}: {moving.state}") if moving else MET
+    return unmet(f"HA resource {moving.sid} is still in state {moving.state}") if moving else MET
 
 
 def calm(facts: ClusterFacts) -> Verdict:
@@ -160,14 +160,14 @@ def calm(facts: ClusterFacts) -> Verdict:
         return busy
     view = ha_view(facts, membership(facts))
     resting = next((name for name, state in view.node_states.items() if state == "maintenance"), None)
-    return unmet(f"{resting} is in maintenance") if resting else MET
+    return unmet(f"{resting} is in HA maintenance mode") if resting else MET
 
 
 def armed_again(facts: ClusterFacts) -> Verdict:
     """Has the manager taken back that HA is disarmed?"""
     view = ha_view(facts, membership(facts))
     if view.manager is None:
-        return unmet("the HA manager's file was not read")
+        return unmet("the CRM status (manager_status) could not be read")
     return unmet(f"HA is {view.manager.disarm.state}") if view.manager.disarm else MET
 
 
@@ -178,9 +178,9 @@ def agents_back(facts: ClusterFacts) -> Verdict:
         return cluster_health.ha_settled(facts)
     view = ha_view(facts, membership(facts))
     if view.used and not view.managed:
-        return unmet("the HA manager does not report")
+        return unmet("no CRM master is active")
     silent = next((one.name for one in view.agents if one.name not in away and not one.fresh), None)
-    return unmet(f"the HA agent of {silent} does not report") if view.used and silent else MET
+    return unmet(f"the LRM on {silent} is not updating its status") if view.used and silent else MET
 
 
 def guests_watched(facts: ClusterFacts) -> Verdict:
@@ -192,10 +192,10 @@ def guests_watched(facts: ClusterFacts) -> Verdict:
     left = left_frozen(facts, view)
     frozen = next((one for one in view.services.values() if one.state == "freeze" and one.sid not in left), None)
     if frozen is not None:
-        return unmet(f"{frozen.sid} is still frozen")
+        return unmet(f"HA resource {frozen.sid} is still frozen")
     busy = {one.node for one in view.services.values() if one.state == "started"}
     loose = next((name for name in cluster_health.released_nodes(facts) if name in busy), None)
-    return unmet(f"the watchdog of {loose} is not armed again yet") if loose else MET
+    return unmet(f"the watchdog on {loose} is not armed yet") if loose else MET
 
 
 def left_frozen(facts: ClusterFacts, view: HaView) -> tuple[str, ...]:

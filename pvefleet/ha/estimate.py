@@ -109,7 +109,7 @@ def obstructed(guest: Guest, outcome: Outcome, fit: Fit) -> Outcome:
     if outcome.fate is Fate.RECOVERED:
         return Outcome(Fate.STUCK, outcome.source, "", runs=False, why=fit.why)
     keeps_running = guest.type == "qemu" and outcome.runs
-    why = fit.why if guest.type == "qemu" else f"{fit.why}; HA shuts the container down before it tries"
+    why = fit.why if guest.type == "qemu" else f"{fit.why}; HA shuts the container down before each attempt"
     return replace(outcome, fate=Fate.STUCK, target=outcome.source, runs=keeps_running, why=why)
 
 
@@ -161,5 +161,7 @@ def _changes(facts: ClusterFacts, before: HaView, after: HaView) -> Iterator[tup
 
 def _how(guest: Guest, estimated: Estimate) -> str:
     if guest.type == "lxc":
-        return "HA shuts it down, moves it and starts it"
-    return "" if estimated.by == estimated.wanted else f"or elsewhere: HA chooses by {estimated.wanted} load"
+        return "HA shuts the container down and starts it on the target node"
+    return (
+        "" if estimated.by == estimated.wanted else f"the target may differ: HA uses the {estimated.wanted} scheduler"
+    )

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from pvefleet.ha.ha_shutdown import HA_SHUTDOWN_TIMEOUT
 
 _WARNINGS = {
-    "vm": f"HA forces a VM off after {HA_SHUTDOWN_TIMEOUT} s",
-    "ct": f"a container gets {HA_SHUTDOWN_TIMEOUT} s and is not forced off",
+    "vm": f"HA stops a VM by force after {HA_SHUTDOWN_TIMEOUT} s",
+    "ct": f"HA waits {HA_SHUTDOWN_TIMEOUT} s for a container and does not stop it by force",
 }
 
 

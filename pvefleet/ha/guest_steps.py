@@ -85,13 +85,13 @@ def has_settings(facts: ClusterFacts, *, sid: str, wanted: HaSettings | None) ->
     """Is that what HA is to do with the guest? None: HA is not to know it."""
     resources = ha_view(facts, membership(facts)).resources
     if resources is None:
-        return unmet("which guests are under HA was not read")
+        return unmet("the HA resource configuration could not be read")
     found = settings_of(resources[sid]) if sid in resources else None
     if found == wanted:
         return MET
     if found is None or wanted is None:
-        return unmet(f"{sid} is {'still' if found else 'not'} under HA")
-    return unmet(f"{sid} is set to {_said(found)}")
+        return unmet(f"{sid} is {'still' if found else 'not'} an HA resource")
+    return unmet(f"HA resource {sid} is currently set to {_said(found)}")
 
 
 def obeyed(facts: ClusterFacts, *, sid: str, state: str) -> Verdict:
@@ -99,15 +99,15 @@ def obeyed(facts: ClusterFacts, *, sid: str, state: str) -> Verdict:
     view = ha_view(facts, membership(facts))
     service = view.services.get(sid)
     if state in ("", IGNORED):
-        return MET if service is None else unmet(f"the HA manager still deals with {sid}")
+        return MET if service is None else unmet(f"the CRM still manages {sid}")
     if service is None:
-        return unmet(f"the HA manager has not taken {sid} up yet")
+        return unmet(f"the CRM does not manage {sid} yet")
     if service.state == "error":
-        return lost(f"HA has given {sid} up: its state is error")
+        return lost(f"HA resource {sid} is in error state")
     wanted = STARTED if state == STARTED else STOPPED
     if service.state != wanted:
-        return unmet(f"{sid} is in state {service.state}")
-    return MET if wanted == STOPPED or service.running else unmet(f"{sid} is starting")
+        return unmet(f"HA resource {sid} is in state {service.state}")
+    return MET if wanted == STOPPED or service.running else unmet(f"HA resource {sid} is still starting")
 
 
 def takes_orders(facts: ClusterFacts) -> Verdict:
@@ -138,7 +138,8 @@ def release(node: NodeFacts) -> tuple[int, ...]:
 def change(guests: Sequence[HaGuest], *, through: str, id: str, title: str) -> Step:
     """Return the step that changes the settings of *guests*, and can be taken back."""
     back = [HaGuest(one.sid, one.shown, one.after, one.before) for one in guests]
-    return _change(guests, through, id, title, undo=_change(back, through, f"{id}/back", "put HA's settings back"))
+    undo = _change(back, through, f"{id}/back", "restore the previous HA resource settings")
+    return _change(guests, through, id, title, undo=undo)
 
 
 def _change(guests: Sequence[HaGuest], through: str, id: str, title: str, undo: Step | None = None) -> Step:

@@ -21,15 +21,14 @@ def change(guests: str, *, state: str, **options: str | None) -> SetGuests:
     """Return the procedure that changes what HA does with guests."""
     chosen = _options(options)
     if not state and not chosen:
-        raise UsageError(
-            "nothing is to be changed", hint="--state, --failback, --max-restart, --max-relocate, --comment"
-        )
+        hint = "pass --state, --failback, --max-restart, --max-relocate or --comment"
+        raise UsageError("no change to the HA resources was specified", hint=hint)
     return SetGuests(guests, _state(state), chosen)
 
 
 def _state(state: str) -> str:
     if state and state not in _STATES:
-        raise UsageError(f"--state takes {', '.join(_STATES[:-1])} or {_STATES[-1]}, not {state!r}")
+        raise UsageError(f"--state must be {', '.join(_STATES[:-1])} or {_STATES[-1]}, not {state!r}")
     return state
 
 
@@ -38,13 +37,14 @@ def _options(options: dict[str, str | None]) -> tuple[tuple[str, str], ...]:
     given = {name: value for name, value in options.items() if value is not None}
     if "failback" in given:
         if given["failback"] not in _YES_OR_NO:
-            raise UsageError(f"--failback takes yes or no, not {given['failback']!r}")
+            raise UsageError(f"--failback must be yes or no, not {given['failback']!r}")
         given["failback"] = _YES_OR_NO[given["failback"]]
     for name in ("max_restart", "max_relocate"):
         if name in given and not (given[name].isascii() and given[name].isdigit() and int(given[name]) <= _MOST_TRIES):
-            raise UsageError(f"--{name.replace('_', '-')} takes a number from 0 to {_MOST_TRIES}, not {given[name]!r}")
+            option = f"--{name.replace('_', '-')}"
+            raise UsageError(f"{option} must be a number from 0 to {_MOST_TRIES}, not {given[name]!r}")
     if not given.get("comment", "").isprintable():
-        raise UsageError("--comment takes one line of text")
+        raise UsageError("--comment must be a single line of printable text")
     if "comment" in given:
         given["comment"] = as_read_back(given["comment"].strip())
     return tuple(sorted(given.items()))

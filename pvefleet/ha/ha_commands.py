@@ -74,7 +74,7 @@ def wanted(facts: ClusterFacts, *, sid: str) -> str:
     """
     resources = ha_view(facts, membership(facts)).resources
     if resources is None:
-        raise ValueError("which guests are under HA was not read")
+        raise ValueError("the HA resource configuration could not be read")
     return (resources[sid].state or "started") if sid in resources else ""
 
 
@@ -93,19 +93,21 @@ def _has_one_of(facts: ClusterFacts, sid: str, states: Collection[str]) -> Verdi
         now = wanted(facts, sid=sid)
     except ValueError as error:
         return unmet(str(error))
-    return MET if now in states else unmet(f"HA has {sid} as {now or 'none of its guests'}")
+    if now in states:
+        return MET
+    return unmet(f"the requested HA state of {sid} is {now}" if now else f"{sid} is not an HA resource")
 
 
 def let_go(facts: ClusterFacts, *, sid: str) -> Verdict:
     """Has the HA manager noticed that it is to ignore the guest? Until then its agent may start it."""
     view = ha_view(facts, membership(facts))
     if view.manager is None and view.used:
-        return unmet("the HA manager's state was not read")
+        return unmet("the CRM status (manager_status) could not be read")
     service = view.services.get(sid)
     if service and service.state == _ERROR and view.resources is not None and sid not in view.resources:
         # Nobody lives who would forget it, and nothing is done with what is in error.
         return MET
-    return MET if service is None else unmet(f"the HA manager still deals with {sid} ({service.state})")
+    return MET if service is None else unmet(f"the CRM still manages {sid} (state {service.state})")
 
 
 # Releases before 5.0.7 know no --purge, and leave the rules alone by themselves.
@@ -119,7 +121,7 @@ fail() {{
   failed=1
   [ -n "$key" ] || return 0
   name=take-${{1#*:}}-$key
-  note "$name" && echo "HA does not let go of it: $2" >"{FOLDER}/$name/log" && echo 1 >"{FOLDER}/$name/exit"
+  note "$name" && echo "could not release $1 from HA: $2" >"{FOLDER}/$name/log" && echo 1 >"{FOLDER}/$name/exit"
 }}
 remove() {{
   said=$(ha-manager remove "$1" --purge 0 2>&1) && return
@@ -181,7 +183,7 @@ def _shown(sid: str, given_up: GivenUp | None) -> str:
         return f"ha-manager set {sid} --state {IGNORED}"
     if not given_up.managed:
         return f"ha-manager remove {sid} --purge 0"
-    return f"ha-manager set {sid} --state disabled, and --state {IGNORED} once its error is cleared"
+    return f"ha-manager set {sid} --state disabled, then --state {IGNORED} once the error state is cleared"
 
 
 def look_after(through: str, states: Mapping[str, str], given_up: Sequence[GivenUp] = ()) -> tuple[Command, ...]:
@@ -207,15 +209,15 @@ def afterwards(states: Mapping[str, str], given_up: Sequence[GivenUp]) -> Iterat
     for one in given_up:
         if not one.managed:
             line = shlex.join(["ha-manager", "add", one.sid, "--state", states[one.sid], *_options(one)])
-            yield f"{one.sid} is out of HA, where it was in error; to put it back: {line}"
+            yield f"{one.sid} was in error state and was removed from HA. Add it again: {line}"
 
 
 def told(given_up: Sequence[GivenUp]) -> str:
     """Return what a title has to add of guests that HA has given up."""
     if not given_up:
         return ""
-    what = "disabled first, which stops it" if given_up[0].managed else "taken out of HA meanwhile"
-    return f" (in error: {', '.join(one.sid for one in given_up)}; {what})"
+    what = "disabled first, which stops the guest" if given_up[0].managed else "temporarily removed from HA"
+    return f" ({', '.join(one.sid for one in given_up)} in error state: {what})"
 
 
 def around(
@@ -236,7 +238,7 @@ def around(
     gone = partial(has_state, sid=sid, state=IGNORED)
     ignored = Step(
         id=f"ha/ignore/{sid}",
-        title=f"let HA ignore {sid}{told(given_up)}",
+        title=f"set HA resource {sid} to ignored{told(given_up)}",
         reads=_READS,
         gate=(writable, had),
         act=(ignore(through, (sid,), given_up),),
@@ -247,7 +249,7 @@ def around(
     )
     back = Step(
         id=f"ha/back/{sid}",
-        title=f"let HA manage {sid} again ({state})",
+        title=f"set HA resource {sid} back to {state}",
         reads=_READS,
         gate=(writable,),
         act=look_after(through, {sid: state}, given_up),

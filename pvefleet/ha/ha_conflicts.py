@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from pvefleet.cluster.ha_status import NodePriority, RuleKind
+from pvefleet.core.words import count
 
 Key = tuple[RuleKind, str]
 """What tells a rule or group from all others: a group and a rule may have the same name."""
@@ -146,25 +147,25 @@ def _two_node_rules(of_guest: _OfGuest) -> _Reasons:
         if len(rules) > 1:
             for one in rules:
                 others = [other.name for other in rules[: _MOST_NAMES + 1] if other is not one]
-                yield one, f"{sid} is in another node affinity rule too: {shortened(others, of=len(rules) - 1)}"
+                yield one, f"{sid} is also in another node affinity rule: {shortened(others, of=len(rules) - 1)}"
 
 
 def _away(by_nodes: Iterable[Constraint], nodes: Collection[str] | None) -> _Reasons:
     for one in by_nodes:
         if one.positive is False:
             if nodes is not None and len(one.nodes) >= len(nodes):
-                yield one, "it keeps its guests away from every node"
+                yield one, "the rule excludes every node of the cluster"
             if any(node.priority for node in one.nodes):
-                yield one, "it gives priorities to nodes that its guests keep away from"
+                yield one, "a negative node affinity rule cannot have node priorities"
 
 
 def _sizes(among: Iterable[Constraint], nodes: Collection[str] | None) -> _Reasons:
     for one in among:
         members = len(set(one.resources))
         if members < 2:
-            yield one, "it names fewer than two guests"
+            yield one, "a resource affinity rule needs at least two resources"
         elif one.positive is False and nodes is not None and members > len(nodes):
-            yield one, f"it keeps {members} guests apart on {len(nodes)} nodes"
+            yield one, f"the rule keeps {members} resources apart, but the cluster has only {count(len(nodes), 'node')}"
 
 
 def _together_and_apart(apart: Iterable[Constraint], joined: Sequence[Together]) -> _Reasons:
@@ -173,22 +174,24 @@ def _together_and_apart(apart: Iterable[Constraint], joined: Sequence[Together])
     for other in apart:
         shared = Counter(at for sid in set(other.resources) for at in sets_of.get(sid, ()))
         for rules in (joined[at].rules for at, common in shared.items() if common > 1):
-            keep = "keeps" if len(rules) == 1 else "keep"
-            yield other, f"{_names(rules)} {keep} guests together that it keeps apart"
+            yield other, f"the rule separates resources that are kept together by {_names(rules)}"
             for rule in rules:
-                together = "it keeps"
+                together = rule.name
                 if len(set(rule.resources).intersection(other.resources)) < 2:
-                    together = f"it and {_names([one for one in rules if one is not rule])} keep"
-                yield rule, f"{other.name} keeps guests apart that {together} together"
+                    together += f" and {_names([one for one in rules if one is not rule])}"
+                yield rule, f"rule {other.name} separates resources that are kept together by {together}"
 
 
 def _priorities(among: Iterable[Constraint], of_guest: _OfGuest) -> _Reasons:
     for one in among:
         paired = _paired(one.resources, of_guest)
         if any(len({node.priority for node in other.nodes}) > 1 for other in paired):
-            yield one, "a guest of it is in a node affinity rule with several priorities"
+            yield one, "one of the rule's resources is also in a node affinity rule with different node priorities"
             for other in paired:
-                yield other, f"a guest of it is in {one.name}, and nodes have several priorities"
+                yield (
+                    other,
+                    f"a resource is also in resource affinity rule {one.name}, so node priorities must be equal",
+                )
 
 
 def _joined(joined: Iterable[Together], of_guest: _OfGuest) -> _Reasons:
@@ -196,7 +199,7 @@ def _joined(joined: Iterable[Together], of_guest: _OfGuest) -> _Reasons:
     for group in joined:
         paired = _paired(sorted(group.guests), of_guest)
         if len(paired) > 1:
-            reason = f"guests that are kept together are in several node affinity rules: {_names(paired)}"
+            reason = f"resources that are kept together are in different node affinity rules: {_names(paired)}"
             yield from ((one, reason) for one in (*group.rules, *paired))
 
 
@@ -208,7 +211,10 @@ def _too_few_nodes(apart: Iterable[Constraint], of_guest: _OfGuest, nodes: Colle
         located = {sid for sid in one.resources if sid in of_guest}
         allowed = {node for other in paired for node in other.wanted(nodes or ())}
         if len(allowed) < len(located):
-            reason = f"{one.name} keeps {len(located)} guests apart that node affinity holds on {len(allowed)} nodes"
+            reason = (
+                f"rule {one.name} keeps {len(located)} resources apart, but their node affinity rules allow only "
+                f"{count(len(allowed), 'node')}"
+            )
             yield from ((each, reason) for each in (one, *paired))
 
 

@@ -9,6 +9,7 @@ from pvefleet.cluster.ha_status import HaNodeRow, HaServiceRow, Maintenance, Man
 from pvefleet.cluster.ha_view import DRIFT_SECONDS, SILENT_SECONDS, Agent, HaView
 from pvefleet.cluster.stopped_agents import by_stopping
 from pvefleet.core.finding import Finding
+from pvefleet.core.words import count
 from pvefleet.findings.ha import (
     FENCING_LATE,
     HA_AGENT_LOST_LOCK,
@@ -49,27 +50,31 @@ def manager_findings(view: HaView, subject: str) -> Iterator[Finding]:
     state = manager_state(view)
     master = view.manager.master_node if view.manager else None
     waiting = view.files.commands.value if view.files else None
-    orders = [f"order waiting: {line}" for line in waiting.lines] if waiting else []
+    orders = [f"queued CRM command: {line}" for line in waiting.lines] if waiting else []
     wanted = any(resource.state != "ignored" for resource in (view.resources or {}).values())
     stopped = by_stopping(view)
     if view.quorate and wanted and not stopped and state in (ManagerState.SILENT, ManagerState.NONE):
         age = view.manager_age or 0.0
-        message = f"the HA manager on {master} has been silent for {age:.0f} s" if master else "there is no HA manager"
+        message = "the cluster has no CRM master"
+        if master:
+            message = f"the CRM master on {master} has not updated its status for {age:.0f} s"
         down = [(agent.name, agent.units.crm) for agent in view.agents if agent.units and agent.units.crm != "active"]
         evidence = [f"{name}: pve-ha-crm is {state}" for name, state in down]
-        fix = f"On {down[0][0]}: systemctl start pve-ha-crm; journalctl -u pve-ha-crm -n 50" if down else ""
-        yield HA_WITHOUT_MANAGER.finding(subject, message, [*evidence, *orders], fix=fix)
+        fix = "Start the CRM on {node}: `systemctl start pve-ha-crm; journalctl -u pve-ha-crm -n 50`" if down else ""
+        yield HA_WITHOUT_MANAGER.finding(
+            subject, message, [*evidence, *orders], fix=fix, node=down[0][0] if down else ""
+        )
     elif view.quorate and not stopped and waiting and waiting.changed_at is not None and orders and view.files:
         age = view.files.clock - waiting.changed_at
         if age > SILENT_SECONDS:
-            yield HA_ORDERS_NOT_TAKEN.finding(subject, f"orders to HA have been waiting for {age:.0f} s", orders)
+            yield HA_ORDERS_NOT_TAKEN.finding(subject, f"the CRM has not processed its queue for {age:.0f} s", orders)
     if view.manager and view.manager.disarm:
         disarm = view.manager.disarm
-        evidence = ["pve-ha-lrm and pve-ha-crm were stopped in order on every node", *orders] if stopped else []
-        message = f"HA is {disarm.state}, guests: {disarm.mode}"
+        evidence = ["pve-ha-lrm and pve-ha-crm were stopped cleanly on every node", *orders] if stopped else []
+        message = f"HA is {disarm.state} (resource mode: {disarm.mode})"
         yield HA_DISARMED.finding(subject, message, evidence, node=view.speaker)
     if master and view.manager_age is not None and view.manager_age < -DRIFT_SECONDS:
-        message = f"the HA manager's last report is {-view.manager_age:.0f} s ahead of the clock"
+        message = f"the status timestamp of the CRM master on {master} is {-view.manager_age:.0f} s in the future"
         yield HA_REPORT_FROM_FUTURE.finding(master, message)
 
 
@@ -80,8 +85,8 @@ def agent_findings(view: HaView) -> Iterator[Finding]:
     for agent in view.agents:
         row = rows[agent.name]
         if agent.watchdog and agent.watchdog.armed and agent.quorate is False:
-            message = f"the watchdog of {agent.name} runs, and the node has no quorum"
-            yield WATCHDOG_WITHOUT_QUORUM.finding(agent.name, message, ["/run/watchdog-mux.active is there"])
+            message = f"{agent.name} is not quorate and its watchdog is armed: the node is about to reset itself"
+            yield WATCHDOG_WITHOUT_QUORUM.finding(agent.name, message, ["/run/watchdog-mux.active exists"])
         if row.maintenance not in (None, Maintenance.NO, Maintenance.LEAVING):
             yield _maintenance(agent, row)
         if view.used and view.quorate and agent.member and agent.quorate is not False and not by_stopping(view):
@@ -92,40 +97,41 @@ def agent_findings(view: HaView) -> Iterator[Finding]:
 
 def _maintenance(agent: Agent, row: HaNodeRow) -> Finding:
     said = {
-        Maintenance.REQUESTED: "maintenance was requested, its agent has not taken it up",
-        Maintenance.DRAINING: "maintenance, not drained yet",
-        Maintenance.DRAINED: "maintenance, drained",
+        Maintenance.REQUESTED: "has been asked to enter maintenance mode, but its LRM has not done so yet",
+        Maintenance.DRAINING: "is in maintenance mode, but is not drained yet",
+        Maintenance.DRAINED: "is in maintenance mode and drained",
     }
-    evidence = [f"active guests of HA: {row.active}"] if row.active else []
+    evidence = [f"active HA resources: {row.active}"] if row.active else []
     if agent.watchdog and agent.watchdog.armed:
-        evidence.append("its watchdog is held")
+        evidence.append("the watchdog is armed")
     words = said[row.maintenance or Maintenance.REQUESTED]
     if agent.status and agent.status.mode == "maintenance" and not agent.fresh:
-        words = "maintenance, its agent is silent"
-    return IN_MAINTENANCE.finding(agent.name, f"{agent.name}: {words}", evidence)
+        words = "is in maintenance mode, and its LRM is unresponsive"
+    return IN_MAINTENANCE.finding(agent.name, f"{agent.name} {words}", evidence)
 
 
 def _agent(agent: Agent, row: HaNodeRow) -> Iterator[Finding]:
     status, age = agent.status, agent.age
     said = [f"pve-ha-lrm is {agent.units.lrm}"] if agent.units else []
-    there = [f"guests of HA there: {row.services}"] if row.services else []
+    there = [f"HA resources on {agent.name}: {row.services}"] if row.services else []
     silent = HA_AGENT_SILENT if row.services else IDLE_HA_AGENT_SILENT
     if status is None or age is None:
         if said or there:
-            yield silent.finding(agent.name, f"the HA agent of {agent.name} has never reported", said)
+            yield silent.finding(agent.name, f"the LRM on {agent.name} has never written a status", said)
     elif age > SILENT_SECONDS:
-        evidence = [f"its last word: {status.state}, mode {status.mode}", *said, *there]
-        yield silent.finding(agent.name, f"the HA agent of {agent.name} has been silent for {age:.0f} s", evidence)
+        evidence = [f"last LRM status: {status.state}, mode {status.mode}", *said, *there]
+        message = f"the LRM on {agent.name} has not updated its status for {age:.0f} s"
+        yield silent.finding(agent.name, message, evidence)
     elif age < -DRIFT_SECONDS:
-        message = f"the report of the HA agent of {agent.name} is {-age:.0f} s ahead of the clock"
+        message = f"the status timestamp of the LRM on {agent.name} is {-age:.0f} s in the future"
         yield HA_REPORT_FROM_FUTURE.finding(agent.name, message)
     elif status.mode in _LEAVING_MODES:
-        yield HA_AGENT_STOPPING.finding(agent.name, f"the HA agent of {agent.name} is in {status.mode} mode", there)
+        yield HA_AGENT_STOPPING.finding(agent.name, f"the LRM on {agent.name} is in {status.mode} mode", there)
     elif status.state == "lost_agent_lock":
-        yield HA_AGENT_LOST_LOCK.finding(agent.name, f"the HA agent of {agent.name} has lost its lock")
+        yield HA_AGENT_LOST_LOCK.finding(agent.name, f"the LRM on {agent.name} has lost its agent lock")
     elif status.state == "active" and agent.watchdog and not agent.watchdog.armed:
-        message = f"the HA agent of {agent.name} is active without a watchdog"
-        evidence = ["lrm_status says active, /run/watchdog-mux.active is not there"]
+        message = f"the LRM on {agent.name} is active, but the watchdog is not armed"
+        evidence = ["lrm_status is active, but /run/watchdog-mux.active does not exist"]
         yield HA_AGENT_WITHOUT_WATCHDOG.finding(agent.name, message, evidence)
 
 
@@ -137,7 +143,8 @@ def _daemons(agent: Agent) -> Iterator[Finding]:
     down = {unit: state for unit, state in states.items() if state not in ("active", "activating")}
     if down:
         evidence = [f"{unit} is {state}" for unit, state in down.items()]
-        yield HA_DAEMON_DOWN.finding(agent.name, f"HA daemons do not run on {agent.name}", evidence, units=tuple(down))
+        message = f"HA services are not running on {agent.name}"
+        yield HA_DAEMON_DOWN.finding(agent.name, message, evidence, units=tuple(down))
 
 
 def service_findings(
@@ -151,28 +158,28 @@ def service_findings(
     for row in services:
         if row.crm_state == "error":
             evidence = _why_error(view, row, ended)
-            message = f"{row.sid} is in error on {row.node}"
+            message = f"HA resource {row.sid} is in error state on {row.node}"
             yield HA_GUEST_IN_ERROR.finding(row.sid, message, evidence, guest=row.vmid or row.sid)
         elif row.crm_state == "recovery":
             evidence = [
                 f"{place.kind} {place.name}: {', '.join(_wanted(view, rules[place.kind, place.name]))}"
                 for place in row.placements
             ]
-            message = f"{row.sid} waits for a node to run on since {row.node} was fenced"
+            message = f"HA has found no recovery node for {row.sid} since {row.node} was fenced"
             yield HA_GUEST_IN_RECOVERY.finding(row.sid, message, evidence, guest=row.vmid or row.sid)
         elif row.crm_state == "fence" and row.node:
             waiting[row.node].append(row.sid)
         elif row.crm_state == "freeze" and row.node:
             frozen[row.node].append(row.sid)
         if row.moving_seconds is not None and row.target and row.moving_seconds > MIGRATION_SECONDS:
-            message = f"{row.sid} has been moving to {row.target} for {row.moving_seconds / 60:.0f} min"
+            message = f"HA has been migrating {row.sid} to {row.target} for {row.moving_seconds / 60:.0f} min"
             yield HA_MIGRATION_LONG.finding(row.sid, message, node=row.node or view.speaker, guest=row.vmid or "")
         yield from _missing(view, row)
     yield from _fenced(view, waiting)
     yield from _frozen(view, frozen)
     ignored = [row.sid for row in services if row.requested == "ignored"]
     if ignored and not by_stopping(view):
-        message = f"{len(ignored)} guests are configured for HA and ignored by it"
+        message = f"HA does not manage {count(len(ignored), 'resource')} with the requested state ignored"
         yield IGNORED_BY_HA.finding(subject, message, ignored, node=view.speaker, guest=ignored[0])
 
 
@@ -182,19 +189,19 @@ def _why_error(view: HaView, row: HaServiceRow, ended: Mapping[str, int]) -> lis
     evidence = []
     # For a guest in error the agent does nothing more, and succeeds: that is no reason.
     if service.uid is not None and ended.get(service.uid):
-        evidence.append(f"the agent's last result: exit code {ended[service.uid]}")
+        evidence.append(f"last LRM result: exit code {ended[service.uid]}")
     if service.failed_nodes:
-        evidence.append(f"failed on {', '.join(dict.fromkeys(service.failed_nodes))}")
+        evidence.append(f"the start failed on {', '.join(dict.fromkeys(service.failed_nodes))}")
     owner = view.owner(row.vmid)
     if owner and owner[0] != row.node:
-        evidence.append(f"its configuration file is on {owner[0]}")
+        evidence.append(f"the guest's configuration file is on {owner[0]}")
     return evidence
 
 
 def _wanted(view: HaView, rule: Constraint) -> list[str]:
     nodes = [node.node for node in rule.nodes]
     if not nodes:
-        return ["it must be together with or apart from others"]
+        return [f"the resource must be kept {'together with' if rule.positive else 'apart from'} other resources"]
     if rule.positive is False:
         nodes = sorted(rule.wanted(view.nodes))
     available = view.available
@@ -206,12 +213,13 @@ def _missing(view: HaView, row: HaServiceRow) -> Iterator[Finding]:
         return
     owner = view.owner(row.vmid)
     if not exists(view, row.sid):
-        message = f"{row.sid} is under HA, but the guest does not exist"
+        message = f"{row.sid} is configured as an HA resource, but the guest does not exist"
         if owner:
-            message = f"{row.sid} is under HA, but {row.vmid} is a {'container' if owner[1] == 'lxc' else 'VM'}"
+            actual = "container" if owner[1] == "lxc" else "VM"
+            message = f"{row.sid} is configured as an HA resource, but guest {row.vmid} is a {actual}"
         yield HA_GUEST_MISSING.finding(row.sid, message, node=view.speaker)
     elif owner and row.crm_state in _SETTLED and owner[0] != row.node:
-        message = f"{row.sid} is on {owner[0]} by its configuration file, on {row.node} by the HA manager"
+        message = f"the configuration file of {row.sid} is on {owner[0]}, but the CRM expects the guest on {row.node}"
         yield HA_GUEST_ELSEWHERE.finding(row.sid, message, node=view.speaker)
 
 
@@ -220,8 +228,9 @@ def _fenced(view: HaView, waiting: Mapping[str, list[str]]) -> Iterator[Finding]
     for node, sids in waiting.items():
         age = ages.get(node)
         late = age is not None and age > FENCE_SECONDS
-        silent = "" if age is None else f", silent for {age:.0f} s"
-        message = f"{node}{silent}, is {'still not' if late else 'being'} fenced; its guests of HA wait"
+        silent = "" if age is None else f" (unresponsive for {age:.0f} s)"
+        progress = "has still not been fenced" if late else "is being fenced"
+        message = f"{node}{silent} {progress}; its HA resources are waiting for recovery"
         yield (FENCING_LATE if late else HA_FAILOVER_UNDER_WAY).finding(node, message, sids)
 
 
@@ -235,4 +244,4 @@ def _frozen(view: HaView, frozen: Mapping[str, list[str]]) -> Iterator[Finding]:
         status = agent.status if agent else None
         if agent and agent.member and status and (status.mode in _LEAVING_MODES or not agent.fresh):
             continue
-        yield HA_GUESTS_FROZEN.finding(node, f"guests of HA on {node} are frozen", sids)
+        yield HA_GUESTS_FROZEN.finding(node, f"HA resources on {node} are frozen and would not be recovered", sids)

@@ -34,7 +34,7 @@ for attempt in $(seq {_ATTEMPTS}); do
     sleep 1
   done
 done
-echo "HA was told {_ATTEMPTS} times, and has not moved $sid"
+echo "the CRM did not move $sid although the command was sent {_ATTEMPTS} times"
 exit {REFUSED}
 """
 
@@ -60,10 +60,10 @@ def takes_orders(facts: ClusterFacts) -> Verdict:
     """
     view = ha_view(facts, membership(facts))
     if view.manager is None:
-        return unmet("the HA manager's file was not read")
+        return unmet("the CRM status (manager_status) could not be read")
     if view.manager.disarm:
-        return unmet(f"HA is {view.manager.disarm.state}: orders exit 0 and are lost")
-    return unmet("no HA manager reports: orders wait") if view.used and not view.managed else MET
+        return unmet(f"HA is {view.manager.disarm.state}, so HA commands would exit 0 but have no effect")
+    return unmet("no CRM master is active, so HA commands would stay queued") if view.used and not view.managed else MET
 
 
 def carries_out(facts: ClusterFacts, *, sid: str) -> Verdict:
@@ -71,10 +71,12 @@ def carries_out(facts: ClusterFacts, *, sid: str) -> Verdict:
     view = ha_view(facts, membership(facts))
     service, wanted = view.services.get(sid), _wanted(view, sid)
     if service is None:
-        return unmet(f"the HA manager does not deal with {sid}")
+        return unmet(f"the CRM does not manage {sid}")
     if service.state == "error":
-        return lost(f"HA has given {sid} up: its state is error")
-    return MET if service.state == wanted else unmet(f"{sid} is in state {service.state}, and orders are lost in it")
+        return lost(f"HA resource {sid} is in error state")
+    if service.state != wanted:
+        return unmet(f"HA resource {sid} is in state {service.state}, in which the CRM drops commands")
+    return MET
 
 
 def _wanted(view: HaView, sid: str) -> str:
@@ -87,15 +89,15 @@ def is_on(facts: ClusterFacts, *, sid: str, node: str) -> Verdict:
     view = ha_view(facts, membership(facts))
     service = view.services.get(sid)
     if service is None:
-        return unmet(f"the HA manager does not deal with {sid}")
+        return unmet(f"the CRM does not manage {sid}")
     if service.state in ("migrate", "relocate"):
-        return unmet(f"{sid} is on its way from {service.node} to {service.target}")
+        return unmet(f"HA is still moving {sid} from {service.node} to {service.target}")
     if service.node == node:
         return MET
     orders = view.files.commands.value if view.files else None
     taken = (view.manager.timestamp if view.manager else None) or 0
     # The manager empties the file as its round begins, and tells what has come of the orders as that ends.
     if orders is not None and orders.changed_at is not None and (orders.lines or taken <= orders.changed_at):
-        return unmet("the HA manager is taking up orders")
-    why = f"HA has left {sid} on {service.node}: the task's log there says why"
+        return unmet("the CRM is still processing its command queue")
+    why = f"HA did not move {sid}; see the migration task log on {service.node}"
     return Verdict(False, why, final=True, twice=True)

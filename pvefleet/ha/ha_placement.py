@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 
 from pvefleet.cluster.ha_status import NodePriority, Placement, RuleKind, Verdict
 from pvefleet.cluster.ha_view import HaView
+from pvefleet.core.program import NAME
 from pvefleet.ha.ha_conflicts import Constraint, Key, companions, conflicts, shortened
 
 _PLACED = frozenset({"started", "request_stop", "freeze", "error", "migrate", "relocate"})
@@ -133,9 +134,9 @@ def _judged(view: HaView, one: Constraint, dropped: tuple[str, ...], bound: Mapp
     if one.disabled:
         return _all(one, Verdict.DISABLED)
     if one.kind is RuleKind.OTHER or one.positive is None:
-        return _all(one, Verdict.UNKNOWN, ("it is of a type that is not known here",))
+        return _all(one, Verdict.UNKNOWN, (f"{NAME} does not support this rule type",))
     if one.kind is not RuleKind.GROUP and view.reads_rules is False:
-        return _all(one, Verdict.IGNORED, ("the HA manager is older than rules and does not read them",))
+        return _all(one, Verdict.IGNORED, ("the CRM master runs Proxmox VE 8, which does not support HA rules",))
     if dropped:
         return _all(one, Verdict.IGNORED, dropped, dropped)
     if one.kind is RuleKind.RESOURCE_AFFINITY:
@@ -151,7 +152,7 @@ def _through(place: Placement, named: str) -> Placement:
     """Say of a guest that the rule does not name why it is bound by it."""
     if place.verdict not in (Verdict.VIOLATED, Verdict.BEST_EFFORT):
         return place
-    return replace(place, reason=f"{place.reason}, as it is kept with {named}")
+    return replace(place, reason=f"{place.reason}, because it is kept together with {named}")
 
 
 def _reasons(view: HaView, guests: Mapping[str, Placement], verdict: Verdict) -> tuple[str, ...]:
@@ -176,15 +177,15 @@ def _place(view: HaView, one: Constraint, sid: str) -> str | Placement:
     """Return the node where a guest takes a place, or the verdict on a guest that takes none."""
     resource, service = (view.resources or {}).get(sid), view.services.get(sid)
     if view.manager is None or view.resources is None:
-        verdict, reason = Verdict.UNKNOWN, "was not seen"
+        verdict, reason = Verdict.UNKNOWN, "has an unknown HA state"
     elif resource is None and service is None:
-        verdict, reason = Verdict.NOT_RUNNING, "is not under HA"
+        verdict, reason = Verdict.NOT_RUNNING, "is not an HA resource"
     elif resource is not None and resource.state == "ignored":
         verdict, reason = Verdict.IGNORED, "is ignored by HA"
     elif service is None:
-        verdict, reason = Verdict.NOT_RUNNING, "is not taken up by the manager yet"
+        verdict, reason = Verdict.NOT_RUNNING, "is not managed by the CRM yet"
     elif service.state not in _PLACED:
-        verdict, reason = Verdict.NOT_RUNNING, "does not run"
+        verdict, reason = Verdict.NOT_RUNNING, "is not running"
     else:
         return service.node
     return Placement(one.name, one.kind, verdict, reason)
@@ -204,12 +205,12 @@ def _on_node(view: HaView, one: Constraint, sid: str, node: str) -> tuple[Verdic
     if one.positive is False:
         if node not in named:
             return Verdict.SATISFIED, ""
-        return outside, f"should keep away from {', '.join(named)}"
+        return outside, f"should not run on {', '.join(named)}"
     top = [each for each in named if named[each] == max(named.values(), default=0)]
     if node in top:
         return Verdict.SATISFIED, ""
     if node not in named and one.strict:
-        return Verdict.VIOLATED, f"may be on {', '.join(named)} only{_moving(view, sid)}"
+        return Verdict.VIOLATED, f"is restricted to {', '.join(named)}{_moving(view, sid)}"
     return Verdict.BEST_EFFORT, _why_not_there(view, one, sid, top)
 
 
@@ -217,20 +218,20 @@ def _why_not_there(view: HaView, one: Constraint, sid: str, top: Sequence[str]) 
     preferred = " or ".join(top)
     service = view.services[sid]
     if service.target in top:
-        return f"is moving to {service.target}"
+        return f"is migrating to {service.target}"
     if view.available is None:
         return f"prefers {preferred}"
     if not view.available.intersection(top):
-        return f"prefers {preferred}, not available"
+        return f"prefers {preferred}, which is not available"
     resource = (view.resources or {}).get(sid)
     if one.failback is False or (resource and resource.failback is False):
-        return f"prefers {preferred}, available, but failback is off"
-    return f"prefers {preferred}, available"
+        return f"prefers {preferred}, which is available, but failback is disabled"
+    return f"prefers {preferred}, which is available"
 
 
 def _moving(view: HaView, sid: str) -> str:
     target = view.services[sid].target
-    return f" (is moving to {target})" if target else ""
+    return f" (migrating to {target})" if target else ""
 
 
 def _among(view: HaView, one: Constraint, bound: Mapping[str, str]) -> dict[str, Placement]:
@@ -246,11 +247,13 @@ def _among(view: HaView, one: Constraint, bound: Mapping[str, str]) -> dict[str,
     for node, sids in at.items():
         if one.positive:
             others = [f"{shortened(theirs)} on {there}" for there, theirs in sorted(at.items()) if there != node]
-            apart = "; ".join(others[:_MOST_GUESTS]) + ("; and elsewhere" if len(others) > _MOST_GUESTS else "")
-            reasons = dict.fromkeys(sids, f"is not with {apart}" if others else "")
+            apart = "; ".join(others[:_MOST_GUESTS]) + ("; and others" if len(others) > _MOST_GUESTS else "")
+            reasons = dict.fromkeys(sids, f"must be together with {apart}" if others else "")
         else:
             reasons = {
-                sid: f"is not apart from {shortened(same)}" for sid, same in _rivals(sids, bound).items() if same
+                sid: f"must not share a node with {shortened(same)}"
+                for sid, same in _rivals(sids, bound).items()
+                if same
             }
         for sid in sids:
             reason = reasons.get(sid, "")

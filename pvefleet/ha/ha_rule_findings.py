@@ -11,6 +11,7 @@ from pvefleet.cluster.ha_view import HaView
 from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.node_health import unanswered
 from pvefleet.core.finding import Finding
+from pvefleet.core.words import count
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HaFacts
 from pvefleet.facts.observation import ProblemKind, Seen
@@ -37,24 +38,27 @@ def rule_findings(view: HaView, judged: Sequence[Judged], members: Membership) -
     for one in judged:
         word, name = "group" if one.constraint.kind is RuleKind.GROUP else "rule", one.constraint.name
         if one.verdict is Verdict.VIOLATED:
-            yield RULE_VIOLATED.finding(name, f"{word} {name} is violated", one.reasons)
+            yield RULE_VIOLATED.finding(name, f"HA {word} {name} is violated", one.reasons)
         if one.conflicts:
-            yield RULE_NOT_FOLLOWED.finding(name, f"the HA manager does not follow rule {name}", one.conflicts)
+            yield RULE_NOT_FOLLOWED.finding(
+                name, f"the CRM ignores HA rule {name} because of a conflict", one.conflicts
+            )
         strange = [node.node for node in one.constraint.nodes if known and node.node not in known]
         if strange:
-            message = f"{word} {name} names unknown nodes: {', '.join(strange)}"
+            message = f"HA {word} {name} lists nodes that are not in the cluster: {', '.join(strange)}"
             change = _without(one.constraint, strange)
             yield RULE_NAMES_UNKNOWN_NODE.finding(name, message, node=view.speaker, change=change)
         if one.constraint.kind is not RuleKind.GROUP and view.resources is not None:
             unmanaged = [sid for sid in one.constraint.resources if sid not in view.resources]
             if unmanaged:
-                message = f"rule {name} names guests that are not under HA: {', '.join(unmanaged[:5])}"
+                message = f"HA rule {name} lists guests that are not HA resources: {', '.join(unmanaged[:5])}"
                 yield RULE_NAMES_GUEST_OUTSIDE_HA.finding(
                     name, message, unmanaged, node=view.speaker, guest=unmanaged[0]
                 )
         if _closed(view, one):
             nodes = [f"{node} is not available" for node in sorted(one.constraint.wanted(view.nodes))]
-            yield RULE_WITHOUT_NODE.finding(name, f"no node of the strict {word} {name} can take guests", nodes)
+            message = f"none of the nodes that the strict HA {word} {name} allows is available"
+            yield RULE_WITHOUT_NODE.finding(name, message, nodes)
 
 
 def _without(rule: Constraint, strange: Collection[str]) -> tuple[str, ...]:
@@ -83,14 +87,15 @@ def group_findings(view: HaView, subject: str) -> Iterator[Finding]:
     """Yield groups beside rules, groups that should be rules by now, and groups that are missing."""
     groups, rules = view.groups or {}, view.rules or ()
     if groups and rules:
-        message = f"there are {len(groups)} HA groups and {len(rules)} HA rules"
+        message = f"the cluster has both {count(len(groups), 'HA group')} and {count(len(rules), 'HA rule')}"
         yield GROUPS_AND_RULES_MIXED.finding(subject, message, sorted(groups) + [rule.id for rule in rules])
     elif groups and view.all_know_rules:
-        message = f"{len(groups)} HA groups are not migrated to rules"
+        message = f"the CRM has not yet migrated {count(len(groups), 'HA group')} to HA rules"
         yield GROUPS_NOT_MIGRATED.finding(subject, message, _holding_up(view))
     if rules and view.all_know_rules is False:
-        ignored = ["the HA manager runs on such a node and ignores them"] if view.reads_rules is False else []
-        yield RULES_BESIDE_OLD_NODES.finding(subject, "there are HA rules, but a node runs Proxmox VE 8", ignored)
+        ignored = ["the CRM master runs Proxmox VE 8 and ignores the rules"] if view.reads_rules is False else []
+        message = "HA rules are configured, but a node still runs Proxmox VE 8, which does not support them"
+        yield RULES_BESIDE_OLD_NODES.finding(subject, message, ignored)
     if view.groups is None:
         return
     missing: dict[str, list[str]] = defaultdict(list)
@@ -98,14 +103,14 @@ def group_findings(view: HaView, subject: str) -> Iterator[Finding]:
         if resource.group and resource.group not in view.groups:
             missing[resource.group].append(resource.sid)
     for name, sids in missing.items():
-        message = f"HA group {name} does not exist, but guests name it"
+        message = f"HA resources refer to HA group {name}, which does not exist"
         yield GROUP_MISSING.finding(name, message, sids, node=view.speaker, guest=sids[0])
 
 
 def _holding_up(view: HaView) -> list[str]:
     evidence = [f"{node} is {state}" for node, state in view.node_states.items() if state != "online"]
     evidence += [
-        f"the agent of {agent.name} is in {agent.status.mode} mode"
+        f"the LRM on {agent.name} is in {agent.status.mode} mode"
         for agent in view.agents
         if agent.status and agent.status.mode != "active"
     ]
@@ -124,10 +129,10 @@ def copy_findings(facts: ClusterFacts, view: HaView) -> Iterator[Finding]:
         theirs = dict(files.digests)
         different = [name for name in sorted({*speaks, *theirs}) if speaks.get(name) != theirs.get(name)]
         if different:
-            message = f"{node.name} holds another HA configuration than {view.speaker}"
+            message = f"the HA configuration on {node.name} differs from that on {view.speaker}"
             yield HA_CONFIGURATIONS_DIFFER.finding(node.name, message, [f"/etc/pve/ha/{name}" for name in different])
     if "fence.cfg" in view.files.present:
-        message = "/etc/pve/ha/fence.cfg is there, and never used"
+        message = "/etc/pve/ha/fence.cfg exists, but Proxmox VE never uses it"
         yield FENCE_CFG_THERE.finding(facts.cluster or "cluster", message, node=view.speaker)
 
 

@@ -16,21 +16,22 @@ HA_SHUTDOWN_TIMEOUT = 60
 def shutdown_finding(cluster: str, guests: Sequence[Guest]) -> Finding:
     """Return the finding for running *guests* whose requested state becomes ``stopped`` or ``disabled``."""
     sids = {guest.vmid: f"{'vm' if guest.type == 'qemu' else 'ct'}:{guest.vmid}" for guest in guests}
-    parts = ["HA shuts down " + ", ".join(f"{sids[guest.vmid]} {guest.name or ''}".rstrip() for guest in guests)]
+    parts = ["HA will shut down " + ", ".join(f"{sids[guest.vmid]} {guest.name or ''}".rstrip() for guest in guests)]
     if any(guest.type == "qemu" for guest in guests):
         parts.append(f"HA stops a VM by force after {HA_SHUTDOWN_TIMEOUT} s")
     if any(guest.type != "qemu" for guest in guests):
-        parts.append(f"a container that is not off after {HA_SHUTDOWN_TIMEOUT} s keeps running, in HA state error")
+        parts.append(f"a container that has not stopped after {HA_SHUTDOWN_TIMEOUT} s keeps running, in HA state error")
     for guest in guests:
         if (down := startup_of(guest.conf).down or 0) > HA_SHUTDOWN_TIMEOUT:
-            parts.append(f"HA ignores down={down} of {sids[guest.vmid]}")
+            parts.append(f"HA ignores the shutdown timeout (down={down}) of {sids[guest.vmid]}")
     first = guests[0]
     shutdown = (
         f"{'qm' if first.type == 'qemu' else 'pct'} shutdown {first.vmid} --timeout {shutdown_timeout(first.conf)}"
     )
     fix = (
-        f"For a longer shutdown, first make HA ignore the guests and shut each down on its node, as in '{shutdown}'. "
-        "Guests that HA ignores keep running: fab ha.disable {guests}"
+        "To allow a longer shutdown, set the HA resources to ignored and then shut each guest down on its node, for "
+        f"example with '{shutdown}'. Set them to ignored, which keeps them running: "
+        "`pvefleet ha.disable {guests}`"
     )
     vmids = ",".join(str(guest.vmid) for guest in guests)
     return GUESTS_SHUT_DOWN_BY_HA.finding(cluster, "; ".join(parts), fix=fix, guests=vmids)

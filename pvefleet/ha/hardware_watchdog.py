@@ -18,6 +18,6 @@ def watchdog_findings(ha: HaView) -> Iterator[Finding]:
     for agent in ha.agents:
         module = agent.watchdog.module if agent.watchdog and agent.watchdog.driver == SOFTWARE else ""
         if agent.name in having and module not in ("", "softdog"):
-            message = f"{agent.name} is told to use the watchdog {module}, and uses the kernel's own"
+            message = f"{agent.name} is configured for the hardware watchdog {module}, but uses softdog"
             evidence = [f"WATCHDOG_MODULE={module} in /etc/default/pve-ha-manager", f"watchdog0 is {SOFTWARE}"]
             yield HARDWARE_WATCHDOG_UNUSED.finding(agent.name, message, evidence)

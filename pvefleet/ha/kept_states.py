@@ -59,13 +59,13 @@ done <"$kept"
 
 def ignore(through: str) -> Command:
     """Return what has HA ignore every guest, by the ``ha-manager`` of one node."""
-    line = "ha-manager set SID --state ignored, for each guest under HA"
+    line = "ha-manager set SID --state ignored (for each HA resource)"
     return Command(through, ("/bin/sh", "-c", _IGNORE, "pvefleet-ignore"), _SECONDS, note=line)
 
 
 def put_back(through: str) -> Command:
     """Return what gives them back to HA as they were; it does nothing where there is nothing to put back."""
-    line = "ha-manager set SID --state as before, for each guest that was to be ignored meanwhile"
+    line = "ha-manager set SID --state PREVIOUS_STATE (for each resource that was temporarily set to ignored)"
     return Command(through, ("/bin/sh", "-c", _PUT_BACK, "pvefleet-states"), _SECONDS, note=line)
 
 
@@ -78,15 +78,15 @@ def all_put_back(facts: ClusterFacts) -> Verdict:
     """Does HA look after every guest again that it ignored for the time?"""
     view = ha_view(facts, membership(facts))
     if view.files is None:
-        return unmet("no node gave its copy of the HA files")
-    return unmet("HA ignores its guests still") if are_kept(view) else MET
+        return unmet("the HA configuration (/etc/pve/ha) could not be read on any node")
+    return unmet("the HA resources are still set to ignored") if are_kept(view) else MET
 
 
 def all_ignored(facts: ClusterFacts) -> Verdict:
     """Does HA ignore every guest? One in error takes no order."""
     view = ha_view(facts, membership(facts))
     if view.resources is None:
-        return unmet("which guests are under HA was not read")
+        return unmet("the HA resource configuration could not be read")
     given_up = {one.sid for one in view.services.values() if one.state == "error"}
     left = next((sid for sid, one in view.resources.items() if one.state != "ignored" and sid not in given_up), None)
-    return unmet(f"HA does not ignore {left} yet") if left else MET
+    return unmet(f"HA resource {left} is not set to ignored yet") if left else MET

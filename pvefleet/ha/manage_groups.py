@@ -11,6 +11,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import GuestMove
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -62,12 +63,12 @@ class _ManageGroup(Procedure[Premise]):
         for one in premise.guests:
             service = ha.services.get(one.sid)
             if service and service.state == "error":
-                yield HA_GUEST_IN_ERROR.finding(
-                    one.sid, f"HA has given up {one.sid}, and takes no order for it", guest=one.sid[3:]
-                )
+                message = f"cannot change HA resource {one.sid}: it is in error state"
+                yield HA_GUEST_IN_ERROR.finding(one.sid, message, guest=one.sid[3:])
             old = _group_of(one.before)
             if old not in ("", self.group):
-                yield RULE_LOSES_GUEST.finding(old, f"group {old} loses {one.sid}: a guest has one group")
+                message = f"{one.sid} will leave HA group {old}, because a resource can be in only one group"
+                yield RULE_LOSES_GUEST.finding(old, message)
         yield from estimate.move_findings(facts, *self._views(facts))
 
     def premise(self, facts: ClusterFacts) -> Premise:
@@ -81,7 +82,7 @@ class _ManageGroup(Procedure[Premise]):
             steps.append(rule_steps.change(self.group, premise.before, premise.after, through=premise.through))
         if premise.guests:
             names = ", ".join(one.shown for one in premise.guests)
-            title = f"change who is in group {self.group}: {names}"
+            title = f"update the members of HA group {self.group}: {names}"
             steps.append(
                 guest_steps.change(premise.guests, through=premise.through, id=f"members/{self.group}", title=title)
             )
@@ -134,7 +135,7 @@ class AddGroup(_ManageGroup):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"make HA group {self.group}"
+        return f"create HA group {self.group}"
 
     def after(
         self, facts: ClusterFacts, ha: HaView, before: RuleSettings | None, members: Collection[str]
@@ -142,7 +143,8 @@ class AddGroup(_ManageGroup):
         """Return the new group; one of this name that is there already has to be just so."""
         after = wished_group(facts, self.wish, None)
         if before not in (None, after):
-            raise UsageError(f"there is a group {self.group}", hint=f"fab ha.set-group {self.group} changes it")
+            hint = f"to change the group, use: {PROGRAM} ha.set-group {self.group}"
+            raise UsageError(f"HA group {self.group} already exists with different settings", hint=hint)
         return after, wished_guests(facts, ha, self.wish, members)
 
 
@@ -193,4 +195,5 @@ class RemoveGroup(_ManageGroup):
 def _require(group: str, ha: HaView, before: RuleSettings | None) -> None:
     if before is None:
         names = ", ".join(sorted(groups(ha)))
-        raise UsageError(f"there is no group {group}", hint=f"known: {names}" if names else "there is none at all")
+        hint = f"existing groups: {names}" if names else "the cluster has no HA groups"
+        raise UsageError(f"HA group {group} does not exist", hint=hint)

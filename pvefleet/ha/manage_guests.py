@@ -11,6 +11,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.status import GuestState
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import count
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -31,6 +32,7 @@ from pvefleet.ha import guest_steps, rule_steps
 from pvefleet.ha.guest_steps import DEFAULTS, DISABLED, IGNORED, STARTED, STOPPED, HaGuest, HaSettings
 from pvefleet.ha.ha_shutdown import shutdown_finding
 from pvefleet.ha.rule_steps import RuleChange
+from pvefleet.ha.rule_wish import not_an_ha_resource
 
 _RUN_STATE = {GuestState.RUNNING: STARTED, GuestState.STOPPED: STOPPED}
 
@@ -53,7 +55,7 @@ class _ManageGuests(Procedure[Premise]):
         {Section.QUORUM, Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG}
     )
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = "fab ha.status"
+    status_command: ClassVar[str] = f"{PROGRAM} ha.status"
 
     guests: str
 
@@ -80,9 +82,8 @@ class _ManageGuests(Procedure[Premise]):
         for one in changes:
             service = ha.services.get(one.sid)
             if service and service.state == "error" and one.after and one.after.state != DISABLED:
-                yield HA_GUEST_IN_ERROR.finding(
-                    one.sid, f"HA has given up {one.shown}, and takes no order for it", guest=one.sid[3:]
-                )
+                message = f"cannot change HA resource {one.shown}: it is in error state"
+                yield HA_GUEST_IN_ERROR.finding(one.sid, message, guest=one.sid[3:])
         stopping = {change.sid for change in changes if change.after and change.after.state in (STOPPED, DISABLED)}
         running = [guest for guest in self._chosen(facts) if guest.state is GuestState.RUNNING]
         if shut_down := [guest for guest in running if f"{_kind(guest)}:{guest.vmid}" in stopping]:
@@ -120,7 +121,7 @@ class _ManageGuests(Procedure[Premise]):
         if not managed or self.name not in acted:
             return (), ""
         vmid = managed[0].partition(":")[2] if len(managed) == 1 else "VMID"
-        return (f"to recover a guest from the HA state error: fab ha.recover {vmid}",), ""
+        return (f"If an HA resource is in error state, recover it: {PROGRAM} ha.recover {vmid}",), ""
 
     def _chosen(self, facts: ClusterFacts) -> Sequence[Guest]:
         return choose(facts, parse(self.guests)).guests
@@ -128,7 +129,7 @@ class _ManageGuests(Procedure[Premise]):
     def _changes(self, facts: ClusterFacts) -> tuple[HaView, tuple[HaGuest, ...]]:
         ha = ha_view(facts, membership(facts))
         if ha.resources is None:
-            raise Refused("which guests are under HA was not read")
+            raise Refused("the HA resource configuration could not be read")
         changes = []
         for guest in self._chosen(facts):
             sid = f"{_kind(guest)}:{guest.vmid}"
@@ -139,8 +140,8 @@ class _ManageGuests(Procedure[Premise]):
         if ha.all_know_rules is False and any(
             one.after and _failback(one.before) != _failback(one.after) for one in changes
         ):
-            hint = "fab ha.set-group GROUP --failback no"
-            raise Refused("Proxmox VE 8 knows failback of groups alone, and not of guests", hint=hint)
+            hint = f"set it on the group: {PROGRAM} ha.set-group GROUP --failback no"
+            raise Refused("Proxmox VE 8 supports failback only for HA groups, not for single resources", hint=hint)
         return ha, tuple(changes)
 
 
@@ -155,7 +156,8 @@ def _kind(guest: Guest) -> str:
 def _run_state(guest: Guest) -> str:
     """Return the state that leaves the guest as it is: none is powered on or off by being put under HA."""
     if guest.state not in _RUN_STATE:
-        raise Refused(f"nobody says whether {guest.vmid} runs", hint="--state says what HA is to do with it")
+        hint = "choose the requested HA state with --state"
+        raise Refused(f"it is unknown whether guest {guest.vmid} is running", hint=hint)
     return _RUN_STATE[guest.state]
 
 
@@ -182,14 +184,14 @@ class AddGuests(_ManageGuests):
 
     def title(self, names: str) -> str:
         """Return what is done."""
-        return f"put {names} under HA"
+        return f"add {names} to HA"
 
     def after(self, guest: Guest, before: HaSettings | None) -> HaSettings | None:
         """Return the settings; one that is under HA keeps its own."""
         if before is not None:
             return before
         if guest.conf is not None and guest.conf.get("template") == "1":
-            raise Refused(f"{guest.vmid} is a template: HA has nothing to start")
+            raise Refused(f"guest {guest.vmid} is a template and cannot be an HA resource")
         return _with(HaSettings(""), self.state or _run_state(guest), self.options)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
@@ -203,9 +205,9 @@ class AddGuests(_ManageGuests):
             wants = needs(guest.vmid, guest.type, guest.conf, storages)
             alone = [*wants.bound, *wants.devices]
             if wants.disks and not jobs_of(facts, guest):
-                alone.append(f"{count(len(wants.disks), 'disk')} on local ZFS without a copy elsewhere")
+                alone.append(f"it has {count(len(wants.disks), 'disk')} on local ZFS and no replication job")
             if alone:
-                message = f"{guest.vmid} cannot be started on another node: {alone[0]}"
+                message = f"HA could not start guest {guest.vmid} on another node: {alone[0]}"
                 yield GUEST_BOUND_TO_ITS_NODE.finding(str(guest.vmid), message, alone[1:])
 
 
@@ -220,14 +222,14 @@ class SetGuests(_ManageGuests):
 
     def title(self, names: str) -> str:
         """Return what is done."""
-        wanted = [self.state] if self.state else []
-        wanted += [f"{name} {value or 'as usual'}" for name, value in self.options]
-        return f"set HA for {names}: {', '.join(wanted)}"
+        wanted = [f"state {self.state}"] if self.state else []
+        wanted += [f"{name} {value or '(default)'}" for name, value in self.options]
+        return f"change the HA settings of {names}: {', '.join(wanted)}"
 
     def after(self, guest: Guest, before: HaSettings | None) -> HaSettings | None:
         """Return the settings with the changes."""
         if before is None:
-            raise UsageError(f"{guest.vmid} is not under HA", hint=f"fab ha.add {guest.vmid}")
+            raise not_an_ha_resource(guest.vmid)
         return _with(before, self.state, self.options)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
@@ -240,7 +242,7 @@ class SetGuests(_ManageGuests):
         for guest in self._chosen(facts):
             sid = f"{_kind(guest)}:{guest.vmid}"
             if sid not in changing and sid in ha.services and ha.services[sid].state == "error":
-                message = f"{sid} is already set to {self.state}, but its HA state is error"
+                message = f"HA resource {sid} is in error state, although its requested state is already {self.state}"
                 yield HA_GUEST_IN_ERROR.finding(sid, message, guest=guest.vmid)
 
 
@@ -254,16 +256,16 @@ class DisableGuests(_ManageGuests):
     @property
     def afterwards(self) -> tuple[str, ...]:
         """It stays so until it is taken back."""
-        return (f"nobody restarts or recovers them until fab ha.enable {self.guests}",)
+        return (f"HA does not restart or recover these guests until you run: {PROGRAM} ha.enable {self.guests}",)
 
     def title(self, names: str) -> str:
         """Return what is done."""
-        return f"let HA keep its hands off {names}"
+        return f"set the HA state of {names} to ignored"
 
     def after(self, guest: Guest, before: HaSettings | None) -> HaSettings | None:
         """Return the settings with the guest ignored."""
         if before is None:
-            raise UsageError(f"{guest.vmid} is not under HA: nobody touches it")
+            raise UsageError(f"guest {guest.vmid} is not an HA resource, so there is nothing to disable")
         return replace(before, state=IGNORED)
 
 
@@ -276,12 +278,12 @@ class EnableGuests(_ManageGuests):
 
     def title(self, names: str) -> str:
         """Return what is done."""
-        return f"let HA look after {names} again"
+        return f"resume HA management of {names}"
 
     def after(self, guest: Guest, before: HaSettings | None) -> HaSettings | None:
         """Return the settings with the guest's present run state."""
         if before is None:
-            raise UsageError(f"{guest.vmid} is not under HA", hint=f"fab ha.add {guest.vmid}")
+            raise not_an_ha_resource(guest.vmid)
         return replace(before, state=_run_state(guest)) if before.state == IGNORED else before
 
 
@@ -293,7 +295,7 @@ class RemoveGuests(_ManageGuests):
 
     def title(self, names: str) -> str:
         """Return what is done."""
-        return f"take {names} out of HA"
+        return f"remove {names} from HA"
 
     def after(self, guest: Guest, before: HaSettings | None) -> HaSettings | None:  # noqa: ARG002
         """Return none."""
@@ -306,11 +308,11 @@ class RemoveGuests(_ManageGuests):
         changed = {one.name: one.after for one in self._rules(facts)}
         for rule, members in guest_steps.rules_with(ha, (one.sid for one in changes)).items():
             names = ", ".join(members)
-            message = f"rule {rule} loses {names}"
+            message = f"{names} will be removed from HA rule {rule}"
             if rule not in changed:
-                message = f"rule {rule}, which HA does not follow, cannot be changed and goes on naming {names}"
+                message = f"HA rule {rule} has a conflict and cannot be changed, so it will still list {names}"
             elif changed[rule] is None:
-                message += ", and is removed: too few are left"
+                message += "; the rule will be deleted because too few resources remain"
             yield RULE_LOSES_GUEST.finding(rule, message)
 
     def premise(self, facts: ClusterFacts) -> Premise:

@@ -11,6 +11,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import GuestMove
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -116,10 +117,12 @@ def conflict_findings(now: HaView, then: HaView, rule: str = "") -> Iterator[Fin
         evidence = [f"{one.name}: {reason}" for one in new[:_MOST_RULES] for reason in dropped[one.key]]
         ranked = [one for one in new if len({node.priority for node in one.nodes}) > 1 and one.name != rule]
         evidence += [
-            f"all nodes alike: fab ha.set-rule {one.name} --prefer {'/'.join(node.node for node in one.nodes)}"
+            f"give all nodes equal priority: {PROGRAM} ha.set-rule {one.name} "
+            f"--prefer {'/'.join(node.node for node in one.nodes)}"
             for one in ranked[:_MOST_RULES]
         ]
-        yield RULE_WOULD_BE_DROPPED.finding(rule or new[0].name, f"the HA manager would not follow {names}", evidence)
+        message = f"the CRM would ignore HA {'rule' if len(new) == 1 else 'rules'} {names} because of a conflict"
+        yield RULE_WOULD_BE_DROPPED.finding(rule or new[0].name, message, evidence)
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +136,10 @@ class _WriteRule(_ManageRule):
         yield from _ManageRule.findings(self, facts)
         _, _, after = self._change(facts)
         if len(self.wish.prefer) > 1 and after and not any(priority for _, priority in after.nodes):
-            message = f"rule {self.rule} prefers its nodes alike: a guest of it is in a rule among guests"
+            message = (
+                f"all nodes of HA rule {self.rule} get equal priority, because one of its resources is in a resource "
+                "affinity rule"
+            )
             yield NODES_ALIKE.finding(self.rule, message)
 
 
@@ -146,13 +152,14 @@ class AddRule(_WriteRule):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"make HA rule {self.rule}"
+        return f"create HA rule {self.rule}"
 
     def after(self, facts: ClusterFacts, ha: HaView, before: RuleSettings | None) -> RuleSettings | None:
         """Return the new rule; one of this name that is there already has to be just so."""
         after = wished_rule(facts, ha, self.rule, self.wish, None)
         if before not in (None, after):
-            raise UsageError(f"there is a rule {self.rule}", hint=f"fab ha.set-rule {self.rule} changes it")
+            hint = f"to change the rule, use: {PROGRAM} ha.set-rule {self.rule}"
+            raise UsageError(f"HA rule {self.rule} already exists with different settings", hint=hint)
         return after
 
 
@@ -192,5 +199,6 @@ class RemoveRule(_ManageRule):
 def _there(ha: HaView, rule: str, before: RuleSettings | None) -> RuleSettings:
     if before is None:
         names = ", ".join(sorted(rules(ha)))
-        raise UsageError(f"there is no rule {rule}", hint=f"known: {names}" if names else "there is none at all")
+        hint = f"existing rules: {names}" if names else "the cluster has no HA rules"
+        raise UsageError(f"HA rule {rule} does not exist", hint=hint)
     return before

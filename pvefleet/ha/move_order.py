@@ -12,6 +12,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import Verdict
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import GUEST_IN_THE_WAY, GUESTS_GO_ALONG, HA_TAKES_NO_ORDERS, HA_WOULD_MOVE_IT_BACK
@@ -80,17 +81,18 @@ class MoveOrder:
             yield HA_TAKES_NO_ORDERS.finding(facts.cluster or "cluster", orders.why)
         sid, *along = self.movers(facts)
         if along:
-            yield GUESTS_GO_ALONG.finding(sid, f"with {sid} there go {', '.join(along)}")
+            message = f"HA also moves {', '.join(along)}, which a resource affinity rule keeps together with {sid}"
+            yield GUESTS_GO_ALONG.finding(sid, message)
         yield from self._against_rules(facts, {})
 
     def objection(self, facts: ClusterFacts, ordered: Mapping[str, str]) -> str:
         """Return why nobody would choose this node for it; *ordered*: where others of HA's guests are to go."""
         if self.node not in (ha_view(facts, membership(facts)).available or ()):
-            return f"HA takes no guest to {self.node}"
+            return f"{self.node} is not available to HA"
         for other in self.movers(facts):
             if ordered.get(other, self.node) != self.node:
-                return f"it goes along with {other} to {ordered[other]}"
-        return next((f"HA's rules: {one.message}" for one in self._against_rules(facts, ordered)), "")
+                return f"the guest is kept together with {other}, which moves to {ordered[other]}"
+        return next((one.message for one in self._against_rules(facts, ordered)), "")
 
     def _against_rules(self, facts: ClusterFacts, ordered: Mapping[str, str]) -> Iterator[Finding]:
         view = ha_view(facts, membership(facts))
@@ -101,8 +103,9 @@ class MoveOrder:
                     service = view.services.get(other)
                     there = service is not None and self.node in (service.node, service.target)
                     if there or ordered.get(other) == self.node:
-                        where = f"{other} {'is on' if there else 'goes to'} {self.node}"
-                        yield GUEST_IN_THE_WAY.finding(other, f"{where}, and {rule.name} keeps {mover} apart from it")
+                        where = f"{'is on' if there else 'is moving to'} {self.node}"
+                        message = f"HA rule {rule.name} keeps {mover} apart from {other}, which {where}"
+                        yield GUEST_IN_THE_WAY.finding(other, message)
             elif {sid, *along}.intersection(rule.resources) and (why := _returns(view, rule, sid, self.node)):
                 yield HA_WOULD_MOVE_IT_BACK.finding(sid, why, guest=self.guest)
 
@@ -112,10 +115,10 @@ class MoveOrder:
         sid = _sid(facts, view, self.guest)
         service, resource = view.services.get(sid), (view.resources or {}).get(sid)
         if service is None or resource is None or view.manager is None:
-            raise Refused(f"the HA manager does not deal with {sid}", hint="fab ha.status")
+            raise Refused(f"the CRM does not manage {sid}", hint=f"check its HA state: {PROGRAM} ha.status")
         if self.node not in (view.available or ()):
             state = view.node_states.get(self.node, "unknown")
-            raise Refused(f"HA takes no guest to {self.node}: it calls that node {state}")
+            raise Refused(f"cannot move {sid} to {self.node}: the node's HA state is {state}")
         through = "" if service.node == self.node else view.manager.master_node or ""
         names = {one.name: one.pve_name for one in facts.nodes}
         stopped = {name for name, other in (view.resources or {}).items() if other.state in ("stopped", "disabled")}
@@ -133,12 +136,12 @@ class MoveOrder:
 
     def _step(self, premise: Premise, node: str, pve_name: str) -> Step:
         sids, promises = (premise.sid, *premise.along), premise.promises(node)
-        how = "a machine that runs goes live, a container by a short stop"
+        how = "running VMs migrate live, containers restart"
         if self.verb == RELOCATE:
-            how = f"a running guest is shut down and started there ({shutdown_warning(sids)})"
+            how = f"running guests are shut down and restarted ({shutdown_warning(sids)})"
         return Step(
             id=f"{self.verb}/{premise.sid}",
-            title=f"have HA {self.verb} {', '.join(sids)} to {node}: {how}",
+            title=f"{self.verb} {', '.join(sids)} to {node} through HA: {how}",
             reads=guest_state.READS,
             gate=(ha_orders.takes_orders, *(partial(ha_orders.carries_out, sid=sid) for sid in sids)),
             patience=_PATIENCE,
@@ -164,18 +167,20 @@ def _has_moved(facts: ClusterFacts, *, promise: GuestPromise) -> Verdict:
 def _sid(facts: ClusterFacts, view: HaView, guest: str) -> str:
     """Return what HA calls a guest that an operator names; raise UsageError where it is none of HA's."""
     if view.resources is None:
-        raise Refused("which guests are under HA was not read")
+        raise Refused("the HA resource configuration could not be read")
     known = {str(vmid): f"{_KINDS[kind]}:{vmid}" for vmid, (_, kind) in (view.guests or {}).items()}
     lists = [node.guests_here.value for node in facts.seen if node.guests_here and node.guests_here.value]
     named = [str(one.vmid) for here in lists for one in (*here.vms, *here.containers) if one.name == guest]
     if len(named) > 1:
-        raise UsageError(f"{', '.join(named)} are all called {guest}", hint="name it by its number")
+        raise UsageError(f"several guests are named {guest}: {', '.join(named)}", hint="specify the VMID instead")
     sid = known.get(named[0] if named and guest not in known else guest, guest)
     resource = view.resources.get(sid)
     if resource is None or resource.state == "ignored":
         there = sid in known.values()
-        hint = f"fab guest.migrate --guests {sid[3:]} --to NODE" if there else "fab ha.status shows those that are"
-        raise UsageError(f"{guest} is {'not under HA' if resource is None else 'ignored by HA'}", hint=hint)
+        hint = f"list the HA resources: {PROGRAM} ha.status"
+        if there:
+            hint = f"migrate the guest without HA: {PROGRAM} guest.migrate --guests {sid[3:]} --to NODE"
+        raise UsageError(f"guest {guest} is {'not an HA resource' if resource is None else 'ignored by HA'}", hint=hint)
     return sid
 
 
@@ -202,7 +207,7 @@ def _returns(view: HaView, rule: Constraint, sid: str, node: str) -> str:
     allowed = rule.wanted(view.nodes)
     if node not in allowed:
         return (
-            f"{rule.name} lets it run on {', '.join(sorted(allowed))} only"
+            f"{_label(rule)} restricts {sid} to {', '.join(sorted(allowed))}"
             if rule.strict
             else _prefers(view, rule, sid)
         )
@@ -215,4 +220,8 @@ def _prefers(view: HaView, rule: Constraint, sid: str) -> str:
     resource = (view.resources or {}).get(sid)
     if rule.failback is False or (resource is not None and resource.failback is False):
         return ""
-    return f"{rule.name} prefers other nodes, and failback is on"
+    return f"{_label(rule)} prefers other nodes for {sid}, and failback is enabled"
+
+
+def _label(rule: Constraint) -> str:
+    return f"HA {'group' if rule.kind is RuleKind.GROUP else 'rule'} {rule.name}"

@@ -202,12 +202,12 @@ def obstacles(sid: str, bonds: Bonds, load: Load) -> str:
     """Return why no node may take a guest, in a clause."""
     _, preferred = _by_nodes(sid, bonds, load)
     if not load.online:
-        return "no node is left"
+        return "no node is online"
     if not preferred:
-        return f"it may be on {', '.join(sorted(bonds.nodes[sid]))} alone"
+        return f"a strict HA rule or group allows only {', '.join(sorted(bonds.nodes[sid]))}"
     rivals = {node: other for other in sorted(bonds.rivals.get(sid, ())) for node in load.places(other)}
-    there = (f"{rivals[node]} is on {node}" for node in sorted(preferred) if node in rivals)
-    return f"it is kept apart: {', '.join(there)}"
+    there = (f"{rivals[node]} on {node}" for node in sorted(preferred) if node in rivals)
+    return f"a resource affinity rule keeps {sid} apart from {', '.join(there)}"
 
 
 def _by_nodes(sid: str, bonds: Bonds, load: Load) -> tuple[frozenset[str], frozenset[str]]:

@@ -36,7 +36,7 @@ def recover(fleet: Fleet, guest: str, *, way: str, options: ChangeOptions) -> Re
         way = _asked(fleet, report)
     named = [one.name for one in known if one.name]
     if known and way not in named:
-        raise UsageError(f"{way} is no way out for {one.shown}", hint=f"--way {' or '.join(named)}")
+        raise UsageError(f"{way} is not a recovery option for {one.shown}", hint=f"pass --way {' or '.join(named)}")
     number = str(one.guest.vmid)
     return change(fleet, RemoveGuests(number) if way == REMOVE else RecoverGuest(number, way), options)
 
@@ -67,7 +67,8 @@ def _asked(fleet: Fleet, report: RecoverReport) -> str:
 
     if not fleet.environment.interactive:
         names = " or ".join(way.name for way in report.ways if way.name)
-        raise Refused("nothing was changed: no way is chosen", hint=f"--way {names}; --plan shows what each costs")
+        hint = f"pass --way {names}; --plan shows the impact of each option"
+        raise Refused("no recovery option was chosen; no changes were made", hint=hint)
     if way := ask_way(report):
         return way
-    raise Refused("nothing was changed: no way was chosen")
+    raise Refused("no recovery option was chosen; no changes were made")

@@ -14,6 +14,7 @@ from pvefleet.cluster.status import GuestState
 from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -33,10 +34,10 @@ _UNTIL_STARTED = 300.0
 """Seconds. The manager takes a guest up within a round or two, and its new node has to start it."""
 _UNTIL_CLEARED = 120.0
 _SUMMARIES = {
-    KEEP: "put {} back under HA",
-    RESTART: "start {} anew",
-    STOP: "have HA leave {} off",
-    WIDEN: "let {} run on other nodes",
+    KEEP: "clear the HA error state of {} and keep the guest running",
+    RESTART: "clear the HA error state of {} and start the guest again",
+    STOP: "set the HA state of {} to disabled",
+    WIDEN: "relax the HA rules so that {} can be recovered on another node",
 }
 _STOP, _OUT, _BACK = "recover/stop", "recover/out", "recover/back"
 
@@ -70,7 +71,7 @@ class RecoverGuest(Procedure[Premise]):
     name: ClassVar[str] = "ha.recover"
     reads: ClassVar[frozenset[Section]] = READS
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = "fab ha.status"
+    status_command: ClassVar[str] = f"{PROGRAM} ha.status"
 
     guest: str
     way: str
@@ -87,11 +88,13 @@ class RecoverGuest(Procedure[Premise]):
     @property
     def afterwards(self) -> tuple[str, ...]:
         """What is left to do."""
-        return (f"once it is mended: fab ha.set {self.guest} --state started",) if self.way == STOP else ()
+        if self.way != STOP:
+            return ()
+        return (f"When the cause is fixed, start the guest: {PROGRAM} ha.set {self.guest} --state started",)
 
     def instead(self, step: str) -> tuple[str, ...]:  # noqa: ARG002
         """Return the other ways."""
-        return (f"fab ha.recover {self.guest}",)
+        return (f"Choose another recovery option: {PROGRAM} ha.recover {self.guest}",)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield that a guest is shut down which runs."""
@@ -99,8 +102,8 @@ class RecoverGuest(Procedure[Premise]):
         if self.way in (RESTART, STOP) and one.guest.state is GuestState.RUNNING:
             yield GUESTS_SHUT_DOWN_BY_HA.finding(
                 facts.cluster or "cluster",
-                f"HA shuts down {one.shown}",
-                fix="To have it run on: fab ha.recover {guests} --way keep",
+                f"HA will shut down {one.shown}",
+                fix="To keep the guest running instead: `pvefleet ha.recover {guests} --way keep`",
                 guests=one.guest.vmid,
             )
 
@@ -108,10 +111,10 @@ class RecoverGuest(Procedure[Premise]):
         """Return how the guest is, once this is a way out for it."""
         one = stranded(facts, self.guest)
         if one.trouble is None:
-            raise NothingToDo(f"{one.shown} is in neither error nor recovery")
+            raise NothingToDo(f"HA resource {one.shown} is not in error or recovery state")
         if self.way not in {way.name for way in ways(facts, one)}:
-            hint = f"fab ha.recover {self.guest} --plan"
-            raise Refused(f"{self.way} is no way out for {one.shown}, which is in {one.state}", hint=hint)
+            hint = f"list the recovery options: {PROGRAM} ha.recover {self.guest} --plan"
+            raise Refused(f"{self.way} is not a recovery option for {one.shown} in state {one.state}", hint=hint)
         return Premise(
             through=writer(facts, one.ha),
             sid=one.sid,
@@ -165,9 +168,9 @@ def _widen(premise: Premise) -> tuple[Step, ...]:
 def _stopped(premise: Premise) -> Step:
     """Return the step by which HA forgets the error, or waits for a node no longer; a guest that runs is shut down."""
     after = HaGuest(premise.sid, premise.shown, premise.before, replace(premise.before, state=DISABLED))
-    title = f"have HA {'shut down' if premise.running else 'leave off'} {premise.shown}, and forget what was"
+    title = f"set HA resource {premise.shown} to disabled to reset its HA state"
     if premise.running:
-        title += f" ({shutdown_warning((premise.sid,))})"
+        title += f"; this shuts the guest down ({shutdown_warning((premise.sid,))})"
     step = change((after,), through=premise.through, id=_STOP, title=title)
     step = replace(step, gate=(*step.gate, ha_orders.takes_orders), settled=(partial(forgotten, sid=premise.sid),))
     # A guest that was not running may be on a node that is down, where its state cannot be read.
@@ -181,7 +184,7 @@ def _out(premise: Premise) -> Step:
     The rules that name it stay. HA has to have forgotten it, or it comes back with its error.
     """
     gone = HaGuest(premise.sid, premise.shown, premise.before, None)
-    title = f"take {premise.shown} out of HA for a moment: it stays as it is"
+    title = f"temporarily remove {premise.shown} from HA without starting or stopping the guest"
     step = change((gone,), through=premise.through, id=_OUT, title=title)
     return replace(step, gate=(*step.gate, ha_orders.takes_orders))
 
@@ -189,7 +192,7 @@ def _out(premise: Premise) -> Step:
 def _back(premise: Premise, now: HaSettings | None) -> Step:
     """Return the step that has HA keep the guest running. Nothing takes it back: nobody wants the error again."""
     back = HaGuest(premise.sid, premise.shown, now, replace(premise.before, state=STARTED))
-    step = change((back,), through=premise.through, id=_BACK, title=f"have HA keep {premise.shown} running")
+    step = change((back,), through=premise.through, id=_BACK, title=f"set HA resource {premise.shown} to started")
     # run.undo and run.clean come here without having waited for the step before.
     cleared = partial(obeyed, sid=premise.sid, state="") if now is None else partial(_no_error, sid=premise.sid)
     return replace(
@@ -214,20 +217,20 @@ def _start_attempt_over(facts: ClusterFacts, *, sid: str) -> Verdict:
 
 def _taken_up(facts: ClusterFacts, *, sid: str) -> Verdict:
     service = ha_view(facts, membership(facts)).services.get(sid)
-    return MET if service and service.state != STOPPED else unmet(f"the HA manager has not taken {sid} up yet")
+    return MET if service and service.state != STOPPED else unmet(f"the CRM has not begun to start {sid} yet")
 
 
 def _no_error(facts: ClusterFacts, *, sid: str) -> Verdict:
     service = ha_view(facts, membership(facts)).services.get(sid)
-    return unmet(f"the HA manager still has {sid} in state error") if service and service.state == "error" else MET
+    return unmet(f"HA resource {sid} is still in error state") if service and service.state == "error" else MET
 
 
 def forgotten(facts: ClusterFacts, *, sid: str) -> Verdict:
     """Has the HA manager cleared a guest's error, or stopped looking for a node?"""
     service = ha_view(facts, membership(facts)).services.get(sid)
     if service is None:
-        return unmet(f"the HA manager does not deal with {sid}")
-    return MET if service.state == STOPPED else unmet(f"the HA manager still has {sid} in state {service.state}")
+        return unmet(f"the CRM does not manage {sid}")
+    return MET if service.state == STOPPED else unmet(f"HA resource {sid} is still in state {service.state}")
 
 
 def not_running(facts: ClusterFacts, *, vmid: int) -> Verdict:
@@ -235,12 +238,14 @@ def not_running(facts: ClusterFacts, *, vmid: int) -> Verdict:
     inventory = guest_inventory(facts)
     there = [one.node for one in inventory.guests if one.vmid == vmid and one.state is GuestState.RUNNING]
     there += [node for number, node in inventory.ghosts if number == vmid]
-    return unmet(f"{vmid} runs on {there[0]}") if there else MET
+    return unmet(f"guest {vmid} is running on {there[0]}") if there else MET
 
 
 def unlocked(facts: ClusterFacts, *, vmid: int) -> Verdict:
     """Could a guest start, as far as its lock goes? HA would give it up again."""
     guest = next((one for one in guest_inventory(facts).guests if one.vmid == vmid), None)
     if guest is None or guest.lock is None:
-        return unmet(f"the configuration of {vmid} was not read")
-    return unmet(f"{vmid} is locked ({guest.lock}): fab snapshot.unlock {vmid}") if guest.lock else MET
+        return unmet(f"the configuration of guest {vmid} could not be read")
+    if guest.lock:
+        return unmet(f"guest {vmid} is locked ({guest.lock}); unlock it: {PROGRAM} snapshot.unlock {vmid}")
+    return MET

@@ -49,4 +49,4 @@ class RecoverReport(ClusterReport):
     @property
     def besides(self) -> str:
         """What is wrong with the guest: the findings are about the nodes."""
-        return f"{self.guest} is in {self.state}" if self.ways else ""
+        return f"{self.guest} is in {self.state} state" if self.ways else ""

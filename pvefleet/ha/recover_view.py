@@ -15,15 +15,15 @@ from pvefleet.views.heading import print_heading
 from pvefleet.views.prompt import ask_text
 from pvefleet.views.untrusted_text import cleaned
 
-_RUNS = {True: "runs", False: "is off", None: "was not seen"}
+_RUNS = {True: "running", False: "stopped", None: "power state unknown"}
 _INDENT = 9
 
 
 def print_recover(report: RecoverReport, console: Console) -> None:
     """Print the guest, what was seen of the cause, and each way with what it costs and how it is typed."""
-    state = Text(report.state or "not taken up yet", "bad" if report.ways else "good")
-    lines = [("Guest", Text.assemble(report.guest, ": ", state, f"; it {_RUNS[report.running]} on {report.node}"))]
-    lines += [("Why" if at == 0 else "", Text(reason)) for at, reason in enumerate(report.reasons)]
+    state = Text(f"HA state {report.state}" if report.state else "not managed yet", "bad" if report.ways else "good")
+    lines = [("Guest", Text.assemble(report.guest, ": ", state, f"; {_RUNS[report.running]} on {report.node}"))]
+    lines += [("Cause" if at == 0 else "", Text(reason)) for at, reason in enumerate(report.reasons)]
     print_heading(report, lines, console)
     if report.journal:
         console.print()
@@ -31,10 +31,10 @@ def print_recover(report: RecoverReport, console: Console) -> None:
             console.print(Text(line, "unseen"))
     console.print()
     if not report.ways:
-        console.print(Text("HA deals with it: there is nothing to recover.", "good"))
+        console.print(Text("The HA resource is not in error or recovery state. There is nothing to recover.", "good"))
     for way in report.ways:
         console.print(Text.assemble((f"{way.name or '-':<{_INDENT}}", "title"), way.does))
-        console.print(indented(Text(f"costs: {way.costs}"), _INDENT))
+        console.print(indented(Text(f"impact: {way.costs}"), _INDENT))
         console.print(indented(Text(way.command, "hint"), _INDENT), soft_wrap=True)
     if report.findings:
         console.print()
@@ -44,4 +44,4 @@ def print_recover(report: RecoverReport, console: Console) -> None:
 def ask_way(report: RecoverReport) -> str:
     """Show the ways on standard error, and return the name that is typed; empty for none of them."""
     print_recover(cleaned(report), console_on(sys.stderr))
-    return ask_text(f"Which way ({', '.join(way.name for way in report.ways if way.name)}; Enter: none)? ")
+    return ask_text(f"Recovery option ({', '.join(way.name for way in report.ways if way.name)}; Enter cancels): ")

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from pvefleet.cluster.ha_status import RuleKind
 from pvefleet.cluster.status import GuestState
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.recover_report import Way
@@ -20,37 +21,34 @@ def ways(facts: ClusterFacts, one: Stranded) -> tuple[Way, ...]:
     if one.trouble is None:
         return ()
     found = _of_error(one) if one.trouble is Trouble.ERROR else _of_recovery(facts, one)
-    return (
-        *found,
-        _way(one, REMOVE, "take it out of HA: it stays as it is", "nobody restarts or recovers it any more"),
-    )
+    does = "remove the guest from HA without starting or stopping it"
+    return (*found, _way(one, REMOVE, does, "HA no longer restarts or recovers the guest"))
 
 
 def _way(one: Stranded, name: str, does: str, costs: str) -> Way:
-    return Way(name, does, costs, f"fab ha.recover {one.guest.vmid} --way {name}")
+    return Way(name, does, costs, f"{PROGRAM} ha.recover {one.guest.vmid} --way {name}")
 
 
 def _of_error(one: Stranded) -> Iterator[Way]:
-    vmid = one.guest.vmid
+    vmid, node = one.guest.vmid, one.guest.node
+    down = f"the guest stays down until you run {PROGRAM} ha.set {vmid} --state started"
     if one.guest.state is GuestState.RUNNING:
-        does = "take it out of HA and put it back: it runs on"
-        yield _way(one, KEEP, does, "nothing; for half a minute nobody would recover it")
+        does = "remove the guest from HA and add it again; the guest keeps running"
+        yield _way(one, KEEP, does, "no downtime; no HA protection for about 30 s")
         if not one.astray:
             warning = shutdown_warning((one.sid,))
-            does = "have HA shut it down and start it again"
-            yield _way(one, RESTART, does, f"{warning}; it is down for a minute or more")
-            does = "have HA shut it down, to mend it"
-            yield _way(one, STOP, does, f"{warning}; it is down until fab ha.set {vmid} --state started")
+            does = "shut the guest down and start it again through HA"
+            yield _way(one, RESTART, does, f"downtime of a minute or more; {warning}")
+            yield _way(one, STOP, "shut the guest down through HA, so that you can repair it", f"{warning}; {down}")
     elif one.guest.state is GuestState.STOPPED:
-        yield _way(one, RESTART, "have HA start it", "nothing; it fails again where the cause is still there")
+        does = "clear the error state and start the guest through HA"
+        yield _way(one, RESTART, does, "none; the start fails again unless the cause is fixed")
         if not one.astray:
-            does = "have HA forget the error and leave it off, to mend it"
-            yield _way(one, STOP, does, f"it is down until fab ha.set {vmid} --state started")
+            yield _way(one, STOP, "clear the error state and leave the guest stopped for repair", down)
     else:
         # HA would take a node for fenced whose agent was idle, and start the guest a second time.
-        yield Way(
-            "", f"bring {one.guest.node} back", f"{vmid} is as it is until then", f"fab node.evidence {one.guest.node}"
-        )
+        costs = f"guest {vmid} stays in its current state until {node} is back"
+        yield Way("", f"bring {node} back online", costs, f"{PROGRAM} node.evidence {node}")
         yield _past_ha(one)
 
 
@@ -58,35 +56,37 @@ def _of_recovery(facts: ClusterFacts, one: Stranded) -> Iterator[Way]:
     vmid, lost = one.guest.vmid, one.guest.node
     for node, state in sorted(one.ha.node_states.items()):
         if state == "maintenance":
-            does = f"end the maintenance of {node}, if it may take it"
-            yield Way("", does, "what has left it for that comes back, too", f"fab node.undrain {node}")
-    does = f"bring {lost} back, or another node that may take it"
-    yield Way("", does, "it is down until then; HA starts it by itself", f"fab node.evidence {lost}")
+            does = f"disable maintenance mode on {node}, if the HA rules allow that node"
+            yield Way("", does, f"the guests drained from {node} also move back", f"{PROGRAM} node.undrain {node}")
+    does = f"bring {lost}, or another node that the HA rules allow, back online"
+    costs = "the guest stays down until then; HA starts it automatically"
+    yield Way("", does, costs, f"{PROGRAM} node.evidence {lost}")
     if one.guest.state is GuestState.RUNNING:
         return
     wider = widening(facts, one)
     if wider and not wider.lacks:
         yield _way(one, WIDEN, "; ".join(map(_change, wider.changes)), _price(one, wider))
     yield _past_ha(one)
-    does = f"have HA wait no longer: it stays on {lost}"
-    yield _way(one, STOP, does, f"it is down until fab ha.set {vmid} --state started, also once {lost} is back")
+    costs = f"even when {lost} is back, the guest stays down until you run {PROGRAM} ha.set {vmid} --state started"
+    yield _way(one, STOP, f"cancel the recovery and leave the guest stopped on {lost}", costs)
 
 
 def _past_ha(one: Stranded) -> Way:
     lost = one.guest.node
-    command = f"fab guest.failover {lost} --guests {one.guest.vmid} --start all"
-    costs = f"{lost} has to be proven off, and its last writes may be lost"
-    return Way("", "start it elsewhere from a copy or shared disks", costs, command)
+    command = f"{PROGRAM} guest.failover {lost} --guests {one.guest.vmid} --start all"
+    costs = f"{lost} must be confirmed down; unreplicated data may be lost"
+    return Way("", "fail the guest over manually, from a replica or shared storage", costs, command)
 
 
 def _change(rule: RuleChange) -> str:
-    what = f"{'group' if rule.before.type == RuleKind.GROUP else 'rule'} {rule.name}"
+    what = f"HA {'group' if rule.before.type == RuleKind.GROUP else 'rule'} {rule.name}"
     if rule.after is None or rule.before.type == RuleKind.RESOURCE_AFFINITY:
-        return f"switch {what} off: {told(rule.before)}"
-    more = " if that can be" if rule.after.nodes == rule.before.nodes else ""
-    return f"loosen {what}: {told(rule.after)}{more}"
+        return f"disable {what} ({told(rule.before)})"
+    if rule.after.nodes == rule.before.nodes:
+        return f"make {what} non-strict: {told(rule.after)}"
+    return f"add a node to {what}: {told(rule.after)}"
 
 
 def _price(one: Stranded, wider: Widening) -> str:
-    lost = f", without what it wrote on {one.guest.node} since its last copy" if wider.loses else ""
-    return f"it runs on {wider.target}{lost}; the rules stay so until you change them back"
+    lost = f" from its replica and loses the unreplicated data on {one.guest.node}" if wider.loses else ""
+    return f"the guest starts on {wider.target}{lost}; the rule change stays until you revert it"

@@ -10,6 +10,7 @@ from parsers.ha_rules_cfg import HaRule
 from pvefleet.cluster.ha_status import RuleKind
 from pvefleet.cluster.ha_view import RULES_SINCE, HaView
 from pvefleet.core.errors import Refused
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 
 POSITIVE, NEGATIVE = "positive", "negative"
@@ -41,7 +42,7 @@ def rules(view: HaView) -> Mapping[str, RuleSettings]:
     """Return every rule by its name; raise Refused where they were not read."""
     found = view.files.rules.value if view.files else None
     if found is None:
-        raise Refused("the HA rules were not read")
+        raise Refused("the HA rules could not be read")
     return {one.id: _of_rule(one) for one in found}
 
 
@@ -49,7 +50,7 @@ def groups(view: HaView) -> Mapping[str, RuleSettings]:
     """Return every group by its name; raise Refused where they were not read."""
     found = view.files.groups.value if view.files else None
     if found is None:
-        raise Refused("the HA groups were not read")
+        raise Refused("the HA groups could not be read")
     return {one.name: _of_group(one) for one in found}
 
 
@@ -124,24 +125,27 @@ def with_group(
 def require_rules(view: HaView, name: str) -> None:
     """Raise Refused unless this is a cluster of Proxmox VE 9 whose groups have become rules."""
     if _old(view):
-        raise Refused("Proxmox VE 8 has groups, and no rules", hint=f"fab ha.add-group {name} --prefer NODE")
+        hint = f"use an HA group: {PROGRAM} ha.add-group {name} --prefer NODE"
+        raise Refused("Proxmox VE 8 does not support HA rules", hint=hint)
     if view.groups:
         names = ", ".join(sorted(view.groups))
-        raise Refused(f"groups are not migrated to rules yet: {names}", hint="fab ha.groups says what holds that up")
+        hint = f"find out what delays the migration: {PROGRAM} ha.groups"
+        raise Refused(f"cannot change HA rules until these HA groups are migrated to rules: {names}", hint=hint)
 
 
 def require_groups(view: HaView, name: str) -> None:
     """Raise Refused unless this is a cluster of Proxmox VE 8."""
     if not _old(view):
-        raise Refused("Proxmox VE 9 has rules in place of groups", hint=f"fab ha.add-rule {name} --prefer NODE")
+        hint = f"use a node affinity rule: {PROGRAM} ha.add-rule {name} --prefer NODE"
+        raise Refused("Proxmox VE 9 has replaced HA groups with HA rules", hint=hint)
 
 
 def _old(view: HaView) -> bool:
     """Does the cluster run Proxmox VE 8? One of both kinds is refused: an old HA manager ignores all rules."""
     old = sorted(node for node, major in view.majors.items() if major < RULES_SINCE)
     if not view.majors:
-        raise Refused("which release of Proxmox VE runs was not read")
+        raise Refused("the Proxmox VE version could not be read on any node")
     if old and len(old) < len(view.majors):
-        hint = "rules and groups can be changed once every node runs version 9"
-        raise Refused(f"still on Proxmox VE 8: {', '.join(old)}", hint=hint)
+        message = f"cannot change HA rules or groups during an upgrade: Proxmox VE 8 still runs on {', '.join(old)}"
+        raise Refused(message, hint="upgrade every node to Proxmox VE 9 first")
     return bool(old)

@@ -35,10 +35,10 @@ def is_set(facts: ClusterFacts, *, name: str, wanted: RuleSettings | None, group
         return unmet(refused.message)
     if found == wanted:
         return MET
-    word = f"{'group' if group else 'rule'} {name}"
+    word = f"HA {'group' if group else 'rule'} {name}"
     if found is None:
-        return unmet(f"there is no {word}")
-    return unmet(f"{word} is there" if wanted is None else f"{word} says: {told(found)}")
+        return unmet(f"{word} does not exist")
+    return unmet(f"{word} exists" if wanted is None else f"{word} is currently set to: {told(found)}")
 
 
 def is_followed(facts: ClusterFacts, *, name: str) -> Verdict:
@@ -46,7 +46,7 @@ def is_followed(facts: ClusterFacts, *, name: str) -> Verdict:
     every, dropped, _ = followed(ha_view(facts, membership(facts)))
     for one in every:
         if one.kind is not RuleKind.GROUP and one.name == name and one.key in dropped:
-            return unmet(f"the HA manager drops rule {name}: {dropped[one.key][0]}")
+            return unmet(f"the CRM ignores HA rule {name}: {dropped[one.key][0]}")
     return MET
 
 
@@ -107,11 +107,11 @@ def without_guests(facts: ClusterFacts, view: HaView, sids: Collection[str]) -> 
 def _change(name: str, before: RuleSettings | None, after: RuleSettings | None, through: str, suffix: str = "") -> Step:
     group = (after or before or RuleSettings(RuleKind.GROUP, (), ())).type == RuleKind.GROUP
     word = "group" if group else "rule"
-    verb = "remove" if after is None else "make" if before is None else "change"
+    verb = "remove" if after is None else "create" if before is None else "change"
     is_as = partial(is_set, name=name, group=group)
     return Step(
         id=f"{word}/{name}{suffix}",
-        title=f"{verb} {word} {name}{f': {told(after)}' if after else ''}",
+        title=f"{verb} HA {word} {name}{f': {told(after)}' if after else ''}",
         reads=READS,
         gate=(partial(cluster_health.pmxcfs_writable, node=through), partial(is_as, wanted=before)),
         act=(Command(through, _argv(name, before, after, group=group), _SECONDS),),
@@ -145,13 +145,15 @@ def _words(settings: RuleSettings) -> dict[str, str]:
 def told(settings: RuleSettings) -> str:
     """Return what a rule or group asks for, in a clause."""
     options = dict(settings.options)
-    off = ", switched off" if "disable" in options else ""
+    off = " (disabled)" if "disable" in options else ""
     guests = ", ".join(settings.guests)
     if settings.type == RuleKind.RESOURCE_AFFINITY:
         return f"keep {guests} {'apart' if options.get('affinity') == NEGATIVE else 'together'}{off}"
-    where = f"{'away from' if options.get('affinity') == NEGATIVE else 'on'} {_ranked(settings)}"
-    strictly = ", nowhere else" if {"strict", "restricted"} & options.keys() else ""
-    return f"{guests or 'its guests'} {where}{strictly}{off}"
+    guests = guests or "the group's resources"
+    strict = bool({"strict", "restricted"} & options.keys())
+    if options.get("affinity") == NEGATIVE:
+        return f"{'never run' if strict else 'avoid running'} {guests} on {_ranked(settings)}{off}"
+    return f"run {guests} {'only' if strict else 'preferably'} on {_ranked(settings)}{off}"
 
 
 def _ranked(settings: RuleSettings) -> str:
@@ -159,4 +161,4 @@ def _ranked(settings: RuleSettings) -> str:
     classes: dict[int, list[str]] = {}
     for node, priority in settings.nodes:
         classes.setdefault(priority, []).append(node)
-    return ", else ".join(" or ".join(classes[priority]) for priority in sorted(classes, reverse=True))
+    return ", then ".join(" or ".join(classes[priority]) for priority in sorted(classes, reverse=True))

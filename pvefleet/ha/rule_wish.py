@@ -14,6 +14,7 @@ from pvefleet.cluster.ha_view import HaView
 from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import hint_at
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.guest_inventory import Guest
 from pvefleet.guests.guest_list import choose
@@ -58,17 +59,23 @@ def sid_of(guest: Guest) -> str:
     return f"{'vm' if guest.type == 'qemu' else 'ct'}:{guest.vmid}"
 
 
+def not_an_ha_resource(vmid: int) -> UsageError:
+    """Return the error for a guest that a command requires to be an HA resource."""
+    return UsageError(f"guest {vmid} is not an HA resource", hint=f"add it to HA first: {PROGRAM} ha.add {vmid}")
+
+
 def under_ha(facts: ClusterFacts, view: HaView, text: str) -> tuple[str, ...]:
     """Return the guests under HA that a selector means. One that is called by its number or name has to be under HA."""
     selector = parse(text)
     chosen, managed = choose(facts, selector).guests, view.resources
     if managed is None or not chosen:
-        raise Refused("which guests there are, and which are under HA, was not read")
+        raise Refused("the guest list or the HA resource configuration could not be read")
     outside = [guest for guest in chosen if sid_of(guest) not in managed]
     called = [guest for guest in outside if _is_called(guest, selector)]
     if called or len(outside) == len(chosen):
         strange = ",".join(str(guest.vmid) for guest in called or outside)
-        raise UsageError(f"not under HA: {strange}", hint=f"fab ha.add {strange}")
+        hint = f"add them to HA first: {PROGRAM} ha.add {strange}"
+        raise UsageError(f"these guests are not HA resources: {strange}", hint=hint)
     return tuple(sid_of(guest) for guest in chosen if sid_of(guest) in managed)
 
 
@@ -90,7 +97,8 @@ def wished_rule(
     _require_fit(name, wish, before)
     settings = replace(before, guests=_members(facts, view, wish, before))
     if not settings.guests:
-        raise UsageError(f"rule {name} would have no guests", hint=f"fab ha.remove-rule {name}")
+        hint = f"remove the rule instead: {PROGRAM} ha.remove-rule {name}"
+        raise UsageError(f"HA rule {name} would have no resources left", hint=hint)
     settings = settings.with_options(_options(wish))
     if wish.prefer or wish.avoid:
         away = bool(wish.avoid) and _all_know_avoiding(facts)
@@ -130,11 +138,13 @@ def _flag(wanted: bool | None) -> str | None:
 def _require_fit(name: str, wish: RuleWish, rule: RuleSettings) -> None:
     if rule.type == RuleKind.RESOURCE_AFFINITY:
         if wish.prefer or wish.avoid:
-            raise UsageError(f"rule {name} is about guests among themselves", hint="make another one for nodes")
+            hint = "create a separate node affinity rule"
+            raise UsageError(f"HA rule {name} is a resource affinity rule and cannot list nodes", hint=hint)
         if wish.strict is not None:
-            raise UsageError(f"rule {name} is about guests among themselves: it is always strict")
+            raise UsageError(f"HA rule {name} is a resource affinity rule, which is always strict")
     elif wish.affinity:
-        raise UsageError(f"rule {name} is about nodes", hint="make another to keep guests together or apart")
+        message = f"HA rule {name} is a node affinity rule and cannot keep resources together or apart"
+        raise UsageError(message, hint="create a separate resource affinity rule")
 
 
 def _members(facts: ClusterFacts, view: HaView, wish: RuleWish, before: RuleSettings) -> tuple[str, ...]:
@@ -171,7 +181,7 @@ def wished_nodes(
         avoided = known_nodes(facts, wish.avoid)
         others = set(_cluster_nodes(facts).values()).difference(avoided)
         if not others:
-            raise UsageError("no node would be left", hint="avoid fewer")
+            raise UsageError("--avoid excludes every node of the cluster", hint="allow at least one node")
         return tuple((node, 0) for node in sorted(avoided if away else others))
     found: dict[str, int] = {}
     for priority, names in enumerate(reversed(wish.prefer), 1):

@@ -35,11 +35,12 @@ def wish(
     _one_of(strict=strict, no_strict=no_strict)
     _one_of(off=off, on=on)
     if guests and (add_guests or drop_guests):
-        raise UsageError("--guests names all guests of the rule", hint="leave out --add-guests and --drop-guests")
+        hint = "use --guests to replace all resources, or the other options to change some"
+        raise UsageError("--guests cannot be combined with --add-guests or --drop-guests", hint=hint)
     if failback not in ("", "yes", "no"):
-        raise UsageError(f"--failback takes yes or no, not {failback!r}")
+        raise UsageError(f"--failback must be yes or no, not {failback!r}")
     if comment is not None and not comment.isprintable():
-        raise UsageError("--comment takes one line of text")
+        raise UsageError("--comment must be a single line of printable text")
     return RuleWish(
         guests=guests,
         more=add_guests,
@@ -57,48 +58,53 @@ def wish(
 def add(rule: str, wanted: RuleWish) -> AddRule:
     """Return the procedure that makes a rule: it has to say whom it is about, and where or with whom they are to be."""
     if not wanted.guests:
-        raise UsageError("--guests says which guests the rule is about")
+        raise UsageError("the HA rule has no resources", hint="select them with --guests")
     if not (wanted.prefer or wanted.avoid or wanted.affinity):
-        raise UsageError("the rule says nothing yet", hint="--prefer NODES, --avoid NODES, --together or --apart")
+        hint = "pass --prefer NODES, --avoid NODES, --together or --apart"
+        raise UsageError("the HA rule has no node affinity or resource affinity", hint=hint)
     return AddRule(_name(rule), wanted)
 
 
 def change(rule: str, wanted: RuleWish) -> SetRule:
     """Return the procedure that changes a rule."""
     if wanted == RuleWish():
-        raise UsageError("nothing is to be changed", hint="--add-guests, --drop-guests, --prefer, --off and others")
+        hint = "pass an option such as --add-guests, --drop-guests, --prefer or --off"
+        raise UsageError("no change to the HA rule was specified", hint=hint)
     return SetRule(rule, wanted)
 
 
 def add_group(group: str, wanted: RuleWish) -> AddGroup:
     """Return the procedure that makes a group."""
     if not (wanted.prefer or wanted.avoid):
-        raise UsageError("the group says nothing yet", hint="--prefer NODES or --avoid NODES")
+        raise UsageError("the HA group has no nodes", hint="pass --prefer NODES or --avoid NODES")
     return AddGroup(_name(group), wanted)
 
 
 def change_group(group: str, wanted: RuleWish) -> SetGroup:
     """Return the procedure that changes a group."""
     if wanted == RuleWish():
-        raise UsageError("nothing is to be changed", hint="--add-guests, --drop-guests, --prefer and others")
+        hint = "pass an option such as --add-guests, --drop-guests or --prefer"
+        raise UsageError("no change to the HA group was specified", hint=hint)
     return SetGroup(group, wanted)
 
 
 def _name(text: str) -> str:
     """Return the name of a rule or group, as Proxmox VE allows it."""
     if not _NAME.fullmatch(text):
-        raise UsageError(f"{text!r} is no name for a rule or group", hint="a letter, then letters, digits, - and _")
+        hint = "use a letter followed by one or more letters, digits, - or _"
+        raise UsageError(f"{text!r} is not a valid name for an HA rule or group", hint=hint)
     return text
 
 
 def _one_of(**words: str | bool) -> None:
     given = [f"--{name.replace('_', '-')}" for name, value in words.items() if value]
     if len(given) > 1:
-        raise UsageError(f"{given[0]} and {given[1]} exclude each other")
+        raise UsageError(f"{given[0]} and {given[1]} cannot be combined")
 
 
 def _nodes(text: str, separator: str, option: str) -> tuple[str, ...]:
     names = tuple(name.strip() for name in text.split(separator)) if text else ()
     if not all(names):
-        raise UsageError(f"{option} {text}: a name is missing", hint="pve03,pve01; those that are alike: pve03/pve01")
+        hint = "write pve03,pve01, or pve03/pve01 for nodes with equal priority"
+        raise UsageError(f"{option} {text} contains an empty node name", hint=hint)
     return names

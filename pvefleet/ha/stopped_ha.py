@@ -36,7 +36,7 @@ before=$(held)
 if [ -n "$before" ]; then
   sleep "$1"
   if renewed=$(held | grep -vxF "$before"); then
-    echo "an HA agent still needs its manager: ${renewed%% *}"
+    echo "cannot stop the CRM: an LRM is still active and holds ${renewed%% *}"
     exit 1
   fi
 fi
@@ -63,7 +63,7 @@ def order(facts: ClusterFacts) -> tuple[str, ...]:
 
 def stop(nodes: Sequence[str]) -> tuple[Command, ...]:
     """Return what stops the services of *nodes*, which are in their order. All agents stop at the same time."""
-    line = f"systemctl disable --now {MANAGER}, once no agent needs it"
+    line = f"systemctl disable --now {MANAGER} (after all LRMs have stopped)"
     argv = ("/bin/sh", "-c", _STOP_MANAGER, "pvefleet-disarm", _ROUNDS)
     return (
         *(Command(node, ("systemctl", "stop", "--no-block", AGENT), _SECONDS) for node in nodes),
@@ -92,9 +92,9 @@ def may_stop(facts: ClusterFacts) -> Verdict:
     view = ha_view(facts, membership(facts))
     waiting = view.files.commands.value if view.files else None
     if waiting is None:
-        return unmet("it was not seen whether orders to HA wait")
+        return unmet("the CRM command queue could not be read")
     if waiting.lines:
-        return unmet(f"HA has not taken up this order yet: {waiting.lines[0]}")
+        return unmet(f"the CRM has not processed this queued command yet: {waiting.lines[0]}")
     unseen = next((agent.name for agent in view.agents if agent.units is None), None)
     if unseen:
         return unmet(_unseen(unseen))
@@ -103,9 +103,9 @@ def may_stop(facts: ClusterFacts) -> Verdict:
         return cluster_health.ha_settled(facts)
     awake = [agent for agent in view.agents if agent.name not in still]
     if awake and not view.managed:
-        return unmet(f"no HA manager reports: the agent of {awake[0].name} would wait for it, its watchdog armed")
+        return unmet(f"no CRM master is active, so the LRM on {awake[0].name} could not stop or release its watchdog")
     silent = next((agent.name for agent in awake if not agent.fresh), None)
-    return unmet(f"the HA agent of {silent} does not report") if silent else MET
+    return unmet(f"the LRM on {silent} is not updating its status") if silent else MET
 
 
 def stopped(facts: ClusterFacts) -> Verdict:
@@ -124,7 +124,7 @@ def stopped(facts: ClusterFacts) -> Verdict:
 
 
 def _unseen(node: str) -> str:
-    return f"it was not seen whether the HA services of {node} run"
+    return f"the state of the HA services on {node} is unknown"
 
 
 def started(facts: ClusterFacts) -> Verdict:

@@ -11,6 +11,7 @@ from pvefleet.cluster.ha_status import RuleKind
 from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.guests.fit import Doubt
@@ -24,7 +25,7 @@ from pvefleet.ha.ha_conflicts import Constraint
 from pvefleet.ha.ha_placement import followed
 from pvefleet.ha.rule_settings import groups, rules, with_group, with_rules
 from pvefleet.ha.rule_steps import RuleChange
-from pvefleet.ha.rule_wish import sid_of
+from pvefleet.ha.rule_wish import not_an_ha_resource, sid_of
 
 READS = frozenset(
     {Section.QUORUM, Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG, Section.ROOM}
@@ -78,14 +79,14 @@ def stranded(facts: ClusterFacts, text: str) -> Stranded:
     ha = ha_view(facts, membership(facts))
     found = choose(facts, parse(text)).guests
     if ha.resources is None or ha.manager is None or not found:
-        raise Refused("what HA does with its guests was not read")
+        raise Refused("the HA status or the guest list could not be read")
     if len(found) > 1:
         numbers = ", ".join(str(one.vmid) for one in found)
-        raise UsageError(f"{text} means several guests: {numbers}", hint="one at a time: each has its own ways out")
+        raise UsageError(f"{text} matches several guests: {numbers}", hint="recover one guest at a time")
     (guest,) = found
     resource, service = ha.resources.get(sid_of(guest)), ha.services.get(sid_of(guest))
     if resource is None:
-        raise UsageError(f"{guest.vmid} is not under HA", hint=f"fab ha.add {guest.vmid}")
+        raise not_an_ha_resource(guest.vmid)
     state = service.state if service else ""
     return Stranded(
         ha=ha,
@@ -189,13 +190,14 @@ def reasons(facts: ClusterFacts, one: Stranded) -> Iterator[str]:
         yield f"{one.place} was fenced"
         outcome = estimate(facts, one.ha).outcomes.get(one.sid)
         if outcome and outcome.fate is Fate.STUCK:
-            yield f"no node may take it: {outcome.why}"
+            yield f"no recovery node is available: {outcome.why}"
         elif outcome and outcome.fate is Fate.RECOVERED:
-            yield f"{outcome.target} may take it: HA tries every 10 s"
+            yield f"{outcome.target} is eligible as recovery node; the CRM retries every 10 s"
         return
     if one.astray:
-        yield f"its configuration is on {one.guest.node}, and HA looks for it on {one.place}"
+        yield f"the guest's configuration is on {one.guest.node}, but the CRM expects the guest on {one.place}"
     if one.guest.lock:
-        yield f"it is locked ({one.guest.lock}), and does not start so: fab snapshot.unlock {one.guest.vmid}"
+        unlock = f"{PROGRAM} snapshot.unlock {one.guest.vmid}"
+        yield f"the guest is locked ({one.guest.lock}) and cannot start; unlock it: {unlock}"
     if one.failed:
-        yield f"it did not start on {', '.join(one.failed)}"
+        yield f"the guest failed to start on {', '.join(one.failed)}"

@@ -45,6 +45,11 @@ def verdict_word(verdict: Verdict) -> str:
     return verdict.value.replace("-", " ")
 
 
+def state_label(state: str) -> str:
+    """Return the display label for the state of a CRM or LRM. JSON keeps the released value ``silent``."""
+    return "unresponsive" if state == "silent" else state
+
+
 def ago(seconds: float) -> str:
     """Return an age as an operator says it."""
     return f"{age(seconds)} ago" if seconds >= 0 else f"{age(-seconds)} in the future"
@@ -53,14 +58,14 @@ def ago(seconds: float) -> str:
 def print_services(services: Sequence[HaServiceRow], console: Console) -> None:
     """Print one line per guest; on narrow terminals the less urgent columns go first."""
     columns = [
-        Column("GUEST"),
+        Column("RESOURCE"),
         Column("STATE"),
         Column("NODE"),
-        Column("WANTED", gives=2, drops=True),
-        Column("PLACE", gives=1, drops=True),
+        Column("REQUESTED", gives=2, drops=True),
+        Column("PLACEMENT", gives=1, drops=True),
         Column("RULES", gives=3, free=True),
-        Column("RESTARTS", right=True, gives=5, drops=True),
-        Column("MOVES", right=True, gives=5, drops=True),
+        Column("MAX RESTART", right=True, gives=5, drops=True),
+        Column("MAX RELOCATE", right=True, gives=5, drops=True),
         Column("FAILBACK", gives=6, drops=True),
         Column("COMMENT", gives=4, free=True),
     ]
@@ -86,8 +91,8 @@ def print_rules(rules: Sequence[HaRuleRow], console: Console) -> None:
     """Print one line per rule: what it says, and whether it is so."""
     columns = [
         Column("RULE"),
-        Column("SAYS"),
-        Column("VERDICT"),
+        Column("DEFINITION"),
+        Column("PLACEMENT"),
         Column("TYPE", gives=2, drops=True),
         Column("COMMENT", gives=1, free=True),
     ]
@@ -102,8 +107,8 @@ def print_groups(groups: Sequence[HaGroupRow], console: Console) -> None:
         Column("NODES"),
         Column("RESTRICTED", gives=1, drops=True),
         Column("FAILBACK", gives=2, drops=True),
-        Column("GUESTS", right=True),
-        Column("VERDICT"),
+        Column("RESOURCES", right=True),
+        Column("PLACEMENT"),
         Column("COMMENT", gives=3, free=True),
     ]
     rows: list[list[Cell]] = [
@@ -124,11 +129,11 @@ def print_groups(groups: Sequence[HaGroupRow], console: Console) -> None:
 def print_placements(services: Sequence[HaServiceRow], console: Console, *, heading: str) -> None:
     """Print one line for each guest and each rule or group that speaks of it, whose names stand below *heading*."""
     columns = [
-        Column("GUEST"),
+        Column("RESOURCE"),
         Column("NODE"),
         Column(heading),
-        Column("VERDICT"),
-        Column("WHY", gives=1, below=True),
+        Column("PLACEMENT"),
+        Column("REASON", gives=1, below=True),
     ]
     rows: list[list[Cell]] = [
         [row.sid, _where(row), place.name, _verdict(place.verdict), (place.reason, "unseen")]
@@ -143,19 +148,19 @@ def print_nodes(nodes: Sequence[HaNodeRow], console: Console) -> None:
     columns = [
         Column("NODE"),
         Column("STATUS"),
-        Column("AGENT"),
-        Column("REPORTED", gives=4, drops=True),
+        Column("LRM"),
+        Column("UPDATED", gives=4, drops=True),
         Column("MAINTENANCE", gives=3, drops=True),
-        Column("GUESTS", right=True, gives=2, drops=True),
+        Column("RESOURCES", right=True, gives=2, drops=True),
         Column("WATCHDOG", gives=1, drops=True),
         Column("DRIVER", gives=6, free=True),
-        Column("DAEMONS", gives=5, free=True),
+        Column("SERVICES", gives=5, free=True),
     ]
     rows: list[list[Cell]] = [
         [
             row.name,
             _state(row),
-            (row.agent, _agent_style(row.agent)) if row.agent else _UNKNOWN,
+            (state_label(row.agent), _agent_style(row.agent)) if row.agent else _UNKNOWN,
             _UNKNOWN if row.agent_age_seconds is None else ago(row.agent_age_seconds),
             _maintenance(row.maintenance),
             _number(row.services, _UNKNOWN),
@@ -202,7 +207,9 @@ def _yes(value: bool | None) -> Cell:
 def _says(row: HaRuleRow) -> str:
     guests = " ".join(row.resources)
     if row.kind is RuleKind.NODE_AFFINITY:
-        strict, loose = ("never on", "away from") if row.affinity == "negative" else ("only on", "on")
+        strict, loose = (
+            ("never on", "preferably not on") if row.affinity == "negative" else ("only on", "preferably on")
+        )
         word = strict if row.strict else loose
         return f"{guests} {word} {_nodes(row.nodes)}"
     if row.kind is RuleKind.RESOURCE_AFFINITY:

@@ -11,7 +11,6 @@ from rich.text import Text
 from pvefleet.cluster.ha_status import (
     HaGroupRow,
     HaGroupsReport,
-    HaManagerRow,
     HaReport,
     HaRuleRow,
     HaRulesReport,
@@ -20,6 +19,7 @@ from pvefleet.cluster.ha_status import (
     ManagerState,
     Verdict,
 )
+from pvefleet.core.program import PROGRAM
 from pvefleet.ha.tables_view import (
     STATE_STYLE,
     VERDICT_STYLE,
@@ -29,6 +29,7 @@ from pvefleet.ha.tables_view import (
     print_placements,
     print_rules,
     print_services,
+    state_label,
     verdict_word,
 )
 from pvefleet.views.heading import print_heading, print_wrong, quorum_text
@@ -42,10 +43,10 @@ _HA_STYLE = {
 }
 _HA_WORD = {
     HaState.NEVER_USED: "never used",
-    HaState.IDLE: "idle: no guest is under HA",
+    HaState.IDLE: "idle (no HA resources)",
     HaState.DISARMED: "DISARMED",
     HaState.DISARMING: "DISARMING",
-    HaState.UNKNOWN: "unknown: no node could say",
+    HaState.UNKNOWN: "unknown (could not be read on any node)",
 }
 _MANAGER_STYLE = {ManagerState.ACTIVE: "good", ManagerState.SILENT: "bad", ManagerState.UNKNOWN: "unseen"}
 _MOST_STATES = 4
@@ -78,7 +79,7 @@ def print_ha_rules(report: HaRulesReport, console: Console) -> None:
         console.print()
         print_placements(report.services, console, heading="RULE")
     else:
-        console.print("There are no HA rules." if report.seen_by else "No copy of the HA rules was read.")
+        console.print("There are no HA rules." if report.seen_by else "The HA rules could not be read on any node.")
     console.print()
     print_wrong(report, console)
 
@@ -90,9 +91,9 @@ def print_ha_groups(report: HaGroupsReport, console: Console) -> None:
         console.print()
         print_placements(report.services, console, heading="GROUP")
     elif not report.seen_by:
-        console.print("No copy of the HA groups was read.")
+        console.print("The HA groups could not be read on any node.")
     elif report.migrated:
-        console.print("There are no HA groups: since Proxmox VE 9 they are rules, see ha.rules.")
+        console.print(f"There are no HA groups. Proxmox VE 9 uses HA rules instead: {PROGRAM} ha.rules")
     else:
         console.print("There are no HA groups.")
     console.print()
@@ -104,13 +105,13 @@ def ha_text(summary: HaSummary) -> Text:
     text = _state(summary)
     if summary.state in (HaState.UNKNOWN, HaState.NEVER_USED, HaState.IDLE):
         return text
-    text.append(", manager ")
+    text.append(", master ")
     text.append_text(_manager(summary.manager, summary.manager_state, summary.manager_age_seconds))
     text.append(", ")
-    text.append_text(_counts(summary, count(summary.services or 0, "guest")))
+    text.append_text(_counts(summary, count(summary.services or 0, "resource")))
     if summary.violated:
         text.append(", ")
-        text.append(f"{summary.violated} against a rule", "bad")
+        text.append(f"{summary.violated} violating a rule", "bad")
     return text
 
 
@@ -119,7 +120,7 @@ def _print_reasons(rows: Sequence[HaGroupRow | HaRuleRow], console: Console) -> 
     unsure = [row for row in rows if row.verdict in (Verdict.BEST_EFFORT, Verdict.UNKNOWN)]
     lines = [f"{row.name}: {reason}" for row in unsure for reason in row.reasons]
     if len(lines) > _MOST_REASONS:
-        lines[_MOST_REASONS:] = [f"and {len(lines) - _MOST_REASONS} more: ha.rules and ha.groups show all"]
+        lines[_MOST_REASONS:] = [f"and {len(lines) - _MOST_REASONS} more; see ha.rules and ha.groups"]
     for line in lines:
         console.print(Text(line, "unseen"))
 
@@ -129,37 +130,38 @@ def _print_head(report: HaReport, console: Console) -> None:
     lines = [
         ("Quorum", quorum_text(report.quorum)),
         ("HA", _state(summary)),
-        ("Manager", _manager(manager.node, manager.state, manager.age_seconds)),
-        ("Guests", _counts(summary, str(summary.services))),
+        ("CRM master", _manager(manager.node, manager.state, manager.age_seconds)),
+        ("Resources", _counts(summary, str(summary.services))),
     ]
     verdicts = Counter(row.verdict for row in report.services if row.verdict)
     if verdicts:
         lines.append(("Placement", _verdicts(verdicts)))
     if manager.commands_waiting:
-        lines.append(("Orders", Text(f"{count(manager.commands_waiting, 'order')} not taken yet", "warn")))
+        lines.append(("CRM queue", Text(f"{count(manager.commands_waiting, 'command')} not processed yet", "warn")))
     lines.append(("Last failover", _failover(report)))
     if manager.shutdown_policy:
-        lines.append(("Node shutdown", Text(_policy(manager))))
-    files = f"; files as on {manager.seen_by}" if manager.seen_by else ""
+        lines.append(("Options", Text(f"shutdown policy: {manager.shutdown_policy}; scheduler: {manager.scheduling}")))
+    files = f"; HA status from {manager.seen_by}" if manager.seen_by else ""
     print_heading(report, lines, console, read=files)
 
 
 def _state(summary: HaSummary) -> Text:
-    mode = f" (guests: {summary.disarm_mode})" if summary.disarm_mode else ""
+    mode = f" (resource mode: {summary.disarm_mode})" if summary.disarm_mode else ""
     return Text(_HA_WORD.get(summary.state, summary.state.value) + mode, _HA_STYLE.get(summary.state, ""))
 
 
 def _manager(node: str | None, state: ManagerState, seconds: float | None) -> Text:
     if state is ManagerState.UNKNOWN:
-        return Text("not seen", "unseen")
+        return Text("unknown", "unseen")
     if node is None or seconds is None:
         return Text("none", "unseen")
-    return Text.assemble(f"{node}, ", (state.value, _MANAGER_STYLE.get(state, "")), f", {ago(seconds)}")
+    label = (state_label(state.value), _MANAGER_STYLE.get(state, ""))
+    return Text.assemble(f"{node} (", label, f", {ago(seconds)})")
 
 
 def _counts(summary: HaSummary, total: str) -> Text:
     if summary.services is None:
-        return Text("not seen", "unseen")
+        return Text("unknown", "unseen")
     text = Text(total)
     for at, one in enumerate(summary.states[:_MOST_STATES]):
         text.append(": " if at == 0 else ", ")
@@ -184,17 +186,5 @@ def _failover(report: HaReport) -> Text:
     if last:
         return Text(f"{last.sid} {last.source} -> {last.target}, {last.at}")
     if not report.failovers_seen:
-        return Text("?", "unseen")
-    return Text("none in 30 days, by the journals of " + ", ".join(report.failovers_seen), "unseen")
-
-
-def _policy(manager: HaManagerRow) -> str:
-    said = {
-        "conditional": "a reboot stops and freezes guests, a power-off has them recovered",
-        "freeze": "guests are stopped and frozen",
-        "failover": "guests are stopped and recovered elsewhere",
-        "migrate": "guests are moved away first",
-    }
-    policy = manager.shutdown_policy or ""
-    meaning = f": {said[policy]}" if policy in said else ""
-    return f"{policy}{meaning}; placement {manager.scheduling}"
+        return Text("unknown", "unseen")
+    return Text("none in the last 30 days (CRM logs of " + ", ".join(report.failovers_seen) + ")", "unseen")

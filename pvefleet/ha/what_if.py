@@ -16,6 +16,7 @@ from pvefleet.cluster.status import GuestState
 from pvefleet.cluster.unread_sources import require_read
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import size
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.ha import GUESTS_WITHOUT_NODE, NODE_TOO_SMALL, REST_WITHOUT_QUORUM
@@ -31,12 +32,15 @@ from pvefleet.ha.rule_steps import told
 from pvefleet.ha.rule_wish import RuleWish, known_nodes, sid_of, wished_rule
 from pvefleet.ha.what_if_report import GuestFate, NodeFate, WhatIfReport
 
-_ESTIMATE = "as HA decides where nothing else fails, every guest starts, and nobody gives orders"
+_ESTIMATE = "assumes that nothing else fails, every guest starts, and no HA commands are issued"
 _BY = {
-    ("basic", "basic"): "HA goes by the number of guests on a node, and does not look at memory",
-    ("static", "static"): "HA goes by the memory and processors that guests may take at most",
-    ("static", "basic"): "HA goes by memory and processors, but not all nodes said theirs: by number of guests here",
-    ("dynamic", "basic"): "HA goes by the load of the moment, which nobody can foretell: by number of guests here",
+    ("basic", "basic"): "the basic scheduler counts the guests on each node and ignores memory",
+    ("static", "static"): "the static scheduler compares the configured memory and CPUs of the guests",
+    (
+        "static",
+        "basic",
+    ): "HA uses the static scheduler, but some node sizes are unknown, so this estimate counts guests",
+    ("dynamic", "basic"): "HA uses the dynamic scheduler, which cannot be predicted, so this estimate counts guests",
 }
 """By what the manager goes by, and what was gone by here."""
 
@@ -57,7 +61,7 @@ def what_if(facts: ClusterFacts, supposed: Supposition) -> WhatIfReport:
     now = then = ha_view(facts, members)
     if facts.seen and (now.resources is None or now.available is None):
         require_read(facts, "ha.files", "quorum", "members")
-        raise Refused("what is under HA, and which nodes it uses, was not read")
+        raise Refused("the HA resources or the HA node states could not be read")
     aliases = {node.pve_name: node.name for node in facts.nodes}
     lost, drained = (
         frozenset(aliases.get(node, node) for node in known_nodes(facts, names))
@@ -68,7 +72,7 @@ def what_if(facts: ClusterFacts, supposed: Supposition) -> WhatIfReport:
     if supposed.rule:
         require_rules(now, supposed.rule)
         if supposed.rule in rules(now):
-            raise UsageError(f"there is a rule {supposed.rule}", hint="suppose one with another name")
+            raise UsageError(f"HA rule {supposed.rule} already exists", hint="choose another name for --add-rule")
         settings = wished_rule(facts, now, supposed.rule, supposed.wish, None)
         rule, then = told(settings), with_rules(facts, now, {supposed.rule: settings})
         findings += conflict_findings(now, then, supposed.rule)
@@ -117,7 +121,7 @@ def _fates(
         fate = outcome or _beside_ha(guest, lost)
         doubts: tuple[Doubt, ...] = ()
         if outcome and not quorate:
-            fate = Outcome(Fate.STUCK, guest.node, "", runs=False, why="without quorum HA starts nothing")
+            fate = Outcome(Fate.STUCK, guest.node, "", runs=False, why="HA starts no guests without quorum")
         elif outcome and (fit := estimate.fit_of(facts, guest, outcome)).obstacles:
             fate = estimate.obstructed(guest, outcome, fit)
         elif outcome:
@@ -140,8 +144,9 @@ def _fates(
 def _beside_ha(guest: Guest, lost: frozenset[str]) -> Outcome:
     runs = guest.state is GuestState.RUNNING
     if guest.node in lost:
-        return Outcome(Fate.LEFT, guest.node, "", runs=False, why=f"fab guest.failover {guest.node}" if runs else "")
-    return Outcome(Fate.LEFT, guest.node, guest.node, runs, why="fab guest.migrate" if runs else "")
+        why = f"fail over with {PROGRAM} guest.failover {guest.node}" if runs else ""
+        return Outcome(Fate.LEFT, guest.node, "", runs=False, why=why)
+    return Outcome(Fate.LEFT, guest.node, guest.node, runs, why=f"move with {PROGRAM} guest.migrate" if runs else "")
 
 
 def _nodes(facts: ClusterFacts, ha: HaView, guests: Sequence[GuestFate], gone: frozenset[str]) -> Iterator[NodeFate]:
@@ -178,22 +183,24 @@ def _findings(
 ) -> Iterator[Finding]:
     subject = facts.cluster or "cluster"
     if not quorate:
-        message = f"without {lost} the rest would have no quorum" if lost else "there is no quorum"
+        message = f"without {lost}, the remaining nodes would lose quorum" if lost else "the cluster is not quorate"
         yield REST_WITHOUT_QUORUM.finding(subject, message)
         return
     stuck = [one for one in guests if one.fate is Fate.STUCK]
     if stuck:
         names = shortened([one.sid for one in stuck])
-        yield GUESTS_WITHOUT_NODE.finding(subject, f"HA would have no node for {names}")
+        yield GUESTS_WITHOUT_NODE.finding(subject, f"HA would find no suitable node for {names}")
     for node in nodes:
         if not node.fits and node.free is not None:
             more = size(node.arriving - node.leaving)
-            message = f"{node.name} would get guests with {more} more, and has {size(node.free)} to give"
+            message = f"{node.name} would need {more} more memory for its guests, but has {size(node.free)} free"
             yield NODE_TOO_SMALL.finding(node.name, message)
 
 
 def _how(ha: HaView, estimated: Estimate) -> Iterator[str]:
     yield _ESTIMATE
-    yield _BY.get((estimated.wanted, estimated.by), f"HA goes by {estimated.wanted}: by number of guests here")
+    yield _BY.get(
+        (estimated.wanted, estimated.by), f"HA uses the {estimated.wanted} scheduler; this estimate counts guests"
+    )
     if ha.manager and ha.manager.disarm:
-        yield "HA is disarmed: it does nothing of this until it is armed again"
+        yield "HA is disarmed and moves no guests until it is armed again"

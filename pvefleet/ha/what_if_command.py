@@ -16,11 +16,12 @@ _READS = (Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION
 def suppose(fleet: Fleet, *, lost: str, drain: str, rule: str, wish: RuleWish) -> WhatIfReport:
     """Return what would become of every guest; raise UsageError where nothing is supposed."""
     if not (lost or drain or rule):
-        raise UsageError("nothing is supposed", hint="--lost NODE, --drain NODE, or --add-rule NAME with its options")
+        hint = "pass --lost NODE, --drain NODE, or --add-rule NAME with the rule's options"
+        raise UsageError("no scenario to simulate was specified", hint=hint)
     if rule:
         add(rule, wish)
     elif wish != RuleWish():
-        raise UsageError("these are options of a rule", hint="--add-rule NAME goes with them")
+        raise UsageError("rule options require --add-rule", hint="pass --add-rule NAME, or omit the rule options")
     supposed = Supposition(_names(lost), _names(drain), rule, wish)
     return what_if(fleet.facts(*_READS), supposed)
 

@@ -19,23 +19,23 @@ _ALL_COLUMNS = 1000
 
 def print_what_if(report: WhatIfReport, console: Console) -> None:
     """Print what is supposed, the guests that it concerns, and the nodes that would take them."""
-    supposed = [f"{node} is lost" for node in report.lost] + [f"{node} is drained" for node in report.drained]
-    supposed += [f"there is a rule: {report.rule}"] if report.rule else []
-    lines = [("What if", Text("; ".join(supposed))), ("Estimate", Text("; ".join(report.estimate)))]
+    supposed = [f"{node} fails" for node in report.lost] + [f"{node} is drained" for node in report.drained]
+    supposed += [f"new HA rule: {report.rule}"] if report.rule else []
+    lines = [("Scenario", Text("; ".join(supposed))), ("Estimate", Text("; ".join(report.estimate)))]
     print_heading(report, lines, console)
     console.print()
     wide = console.width >= _ALL_COLUMNS
     shown = [one for one in report.guests if wide or one.fate is not Fate.STAYS]
     _print_guests(shown, console)
     if others := len(report.guests) - len(shown):
-        console.print(Text(f"{count(others, 'other guest')} under HA would stay.", "unseen"))
+        console.print(Text(f"{count(others, 'other HA resource')} would not move.", "unseen"))
     _print_nodes(report.nodes, console)
     console.print()
     print_wrong(report, console)
 
 
 def _print_guests(guests: Sequence[GuestFate], console: Console) -> None:
-    columns = [Column("GUEST", gives=2), Column("FROM", gives=1), Column("TO", gives=1), Column("WHAT", gives=3)]
+    columns = [Column("GUEST", gives=2), Column("FROM", gives=1), Column("TO", gives=1), Column("OUTCOME", gives=3)]
     rows: list[list[Cell]] = [
         [f"{one.sid} {one.name}".rstrip(), one.source, one.target or _NOWHERE, _what(one)] for one in guests
     ]
@@ -45,27 +45,27 @@ def _print_guests(guests: Sequence[GuestFate], console: Console) -> None:
 
 def _what(one: GuestFate) -> Cell:
     if one.fate is Fate.STUCK:
-        return f"{'runs on' if one.runs else 'stuck'}: {one.why}", "bad"
+        return f"{'cannot move' if one.runs else 'stays down'}: {one.why}", "bad"
     if one.fate is Fate.LEFT:
-        what = f"{'down' if one.target is None else 'stays'}, {'left alone by' if one.under_ha else 'not under'} HA"
+        what = f"{'down' if one.target is None else 'not moved'} ({'no HA action' if one.under_ha else 'non-HA guest'})"
         return f"{what}: {one.why}" if one.why else what, "warn" if one.why else "unseen"
     if one.fate is Fate.STAYS:
-        return "stays", "unseen"
+        return "not moved", "unseen"
     if one.unknown:
         return f"unknown: {one.unknown[0]}", "warn"
     if not one.runs:
-        return "goes along, and is off", ""
+        return "moved, stays stopped", ""
     if one.fate is Fate.RECOVERED:
-        return "is started again", "good"
-    return ("is restarted there" if one.sid.startswith("ct:") else "moves live"), "good"
+        return "recovered by HA", "good"
+    return ("restarted on the target" if one.sid.startswith("ct:") else "live-migrated"), "good"
 
 
 def _print_nodes(nodes: Sequence[NodeFate], console: Console) -> None:
     columns = [
         Column("NODE", gives=1),
-        Column("GUESTS", right=True),
-        Column("THEN", right=True),
-        Column("MEMORY", right=True),
+        Column("GUESTS NOW", right=True),
+        Column("GUESTS AFTER", right=True),
+        Column("MEMORY CHANGE", right=True),
         Column("FREE NOW", right=True),
     ]
     rows: list[list[Cell]] = [
