@@ -28,8 +28,8 @@ from pvefleet.facts.section import Section
 _READS = frozenset({Section.ACME})
 _SECONDS = 120.0
 _WITHIN = 10.0
-_DATA = "the plugin's data"
-_EAB = "the key id and key that the authority gave you"
+_DATA = "the DNS plugin's API data"
+_EAB = "the external account binding (EAB) key ID and key"
 _ORDER_SECONDS = 900.0
 """Proof by DNS alone waits for half a minute by default, and again for every domain."""
 _TASK = "acme-order"

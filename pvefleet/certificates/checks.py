@@ -117,8 +117,8 @@ def soon_days(path: str) -> int:
 
 _RENEWALS = {
     AUTHORITY: AUTHORITY_ENDS_SOON.fix,
-    CUSTOM: "Replace the custom certificate. If it is an ACME certificate, order a new one: `pvefleet -H {subject} "
-    "cluster.acme-order`. Otherwise, install the new files: `pvefleet -H {subject} cluster.cert-set CERTIFICATE KEY`",
+    CUSTOM: "Install a new custom certificate with cluster.cert-set. If the certificate came from ACME, order a new "
+    "one instead: `pvefleet -H {subject} cluster.acme-order`",
 }
 """What renews a certificate, by its path, where it is not the node's own one."""
 
