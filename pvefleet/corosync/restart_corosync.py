@@ -18,7 +18,7 @@ from pvefleet.cluster.totem import Timers
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import named
+from pvefleet.core.words import listed, named
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
@@ -171,6 +171,16 @@ class RestartCorosync(Procedure[Premise]):
         armed = () if disarms or cluster_health.disarmed(facts).met else cluster_health.armed_nodes(facts)
         device = qdevice.votes_everywhere(facts).met
         return Premise(order, started, tuple(name for name in order if name in armed), timers, device, disarms)
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return where /etc/pve is read-only meanwhile, and which nodes could self-fence."""
+        where = "on both nodes during each restart" if two_alone(facts) else "on each node during its restart"
+        lines = [f"Guests keep running. /etc/pve is read-only {where}."]
+        if premise.armed:
+            lines.append(
+                f"Worst case: a failed restart fences the node and stops its guests ({listed(premise.armed)})."
+            )
+        return tuple(lines)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane: one node at a time."""

@@ -195,6 +195,11 @@ class Join(Procedure[Premise]):
             timers=outlasting(now, timers(configured(record.conf, len(there) + len(coming)))),
         )
 
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Return the nodes that lose their own /etc/pve."""
+        names = [newcomer.candidate.name for newcomer in premise.newcomers if not newcomer.inside]
+        return (f"/etc/pve on {listed(names)} is replaced with the cluster's configuration.",) if names else ()
+
     def _device_in_the_way(self, device: ConfQdevice | None, newcomers: Sequence[Newcomer], nodes: int) -> str:
         """Return where a QDevice is that is to be redone; finishing who is listed changes no number of *nodes*."""
         if device is None or not self.redo_qdevice:

@@ -38,6 +38,7 @@ from pvefleet.guests import guest_state, last_copy
 from pvefleet.joining import removal_findings
 from pvefleet.joining.delnode import Leaving, delnode_step
 from pvefleet.joining.leaving_guests import EVERYBODY, Jobs, emptying, end_maintenance, jobs_back
+from pvefleet.joining.removal_impact import drain_impact, stranded_impact
 from pvefleet.joining.restore_qdevice import able, drop_qdevice_step, restore_qdevice_step
 from pvefleet.replication.replication_steps import COPY_READS
 
@@ -231,6 +232,15 @@ class RemoveNode(Procedure[Premise]):
             return
         yield from (one for one in found if one.code != LEAVING_NODE_HAS_GUESTS)
         yield from emptying_findings(facts, self.nodes[0], EVERYBODY)
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return what happens to the nodes and to their guests."""
+        action = "Powered off and permanently removed" if premise.runs else "Permanently removed"
+        if self._empties(facts):
+            guests = drain_impact(guest_verdicts(facts, self.nodes[0], EVERYBODY))
+        else:
+            guests = stranded_impact(facts, self.nodes)
+        return (f"{action} from the cluster: {listed(self.nodes)}", *guests)
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return where its guests go."""

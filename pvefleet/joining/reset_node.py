@@ -11,6 +11,7 @@ from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster import removal
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.words import listed
 from pvefleet.engine.detached import ended
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -99,17 +100,27 @@ class ResetNode(Procedure[Premise]):
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return what has to be disabled on the node, and how it leaves the nodelist."""
         leaves = None
-        listed = removal.listed(facts, self.node) and not separation.last(facts, self.node)
+        in_nodelist = removal.listed(facts, self.node) and not separation.last(facts, self.node)
         cut_off = separation.cut_off(facts, self.node)
-        if listed and not cut_off:
+        if in_nodelist and not cut_off:
             # It is not shut down: once it is on its own it has nothing by which it could act as a member.
             leaves = replace(RemoveNode((self.node,)).premise(facts), runs=False)
         return Premise(
             separation.shared_storages(facts, self.node),
             leaves,
             separation.may_go(facts, self.node, self.accepted),
-            untold=listed and cut_off,
+            untold=in_nodelist and cut_off,
         )
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return what is deleted from the node, and which storages it stops using."""
+        lines = [f"The cluster, HA and replication configuration is deleted from {self.node}."]
+        proven = separation.proven_elsewhere(facts, self.node)
+        if only_copies := [vmid for vmid in premise.elsewhere if vmid not in proven]:
+            lines.append(f"Guest configurations deleted with no known copy on another node: {listed(only_copies)}")
+        if premise.storages:
+            lines.append(f"Shared storages disabled on {self.node}: {listed(premise.storages)}")
+        return tuple(lines)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane: the node first, so that it can have quorum with nobody when it leaves the nodelist."""
