@@ -1,16 +1,19 @@
-"""Runs of changes: look at them, go on, take back, put back what is left."""
+"""List, resume, undo and abort runs (recorded changes)."""
 
 from pvefleet.app.task import fleet
+
+_YES = "Do not ask for confirmation."
 
 
 @fleet(lists=True, name="list")
 def list_(c):
-    """Show the runs that are known.
+    """List runs (recorded changes), newest first.
 
-    To the nodes and this machine, newest first, and what they have left set.
-    Exit codes: 0, 11 no node was read (this machine's own copies are shown).
+    Reads the run journals on the nodes and on this workstation, and counts the
+    temporary settings that each run has not reverted yet.
+    Exit codes: 0, or 11 if no node is reachable (local journals are still shown).
 
-      fab run.list --json
+      pvefleet run.list --json
     """
     from pvefleet.app.runs import list_runs
 
@@ -19,13 +22,13 @@ def list_(c):
 
 @fleet(names=("run",))
 def show(c, run=""):
-    """Show one run, and what to do now.
+    """Show the steps of a run and what to do next.
 
-    Every step, what was accepted, what is not put back yet. Without a name: the
-    newest run. The beginning of a name is enough where no other run begins so.
+    Includes accepted risks and temporary settings that are not reverted yet. The
+    default is the newest run. A unique prefix of the run ID is sufficient.
 
-      fab run.show
-      fab run.show 20261125-0213
+      pvefleet run.show
+      pvefleet run.show 20261125-0213
     """
     from pvefleet.app.runs import show_run
 
@@ -34,12 +37,12 @@ def show(c, run=""):
 
 @fleet(names=("run",), pages=True)
 def report(c, run=""):
-    """Show a run as a timeline, with quorum.
+    """Show the timeline of a run, with the quorum state.
 
-    When each step waited at its gate, acted and ended, and what the nodes'
-    corosync said of quorum meanwhile. Without a name: the newest run.
+    Shows when each step ran its pre-checks, started and finished, and the quorum
+    state that corosync logged meanwhile. The default is the newest run.
 
-      fab run.report 20261125-0213 --html > run.html
+      pvefleet run.report 20261125-0213 --html > run.html
     """
     from pvefleet.app.timeline import report_run
 
@@ -49,20 +52,21 @@ def report(c, run=""):
 @fleet(
     names=("run",),
     follows=True,
-    help={"yes": "Do not ask.", "confirm": "The text that the run waits for: 'pve02 is off', '3 done'."},
+    help={"yes": _YES, "confirm": "The confirmation text that the run needs, such as 'pve02 is off' or '3 done'."},
 )
 def resume(c, run="", yes=False, confirm=""):
-    """Go on with a run, also from another machine.
+    """Resume an interrupted run, from any workstation.
 
-    Without a name: the newest that is open; which one that is, you are asked.
-    A step that was under way is waited for first. An older process of the run can
-    do nothing from then on. Where the run rests on your word that a node is off,
-    and the node is silent still, you have to give it again.
+    Without a run ID, the newest open run is offered. A step that was in progress
+    is awaited first, and any earlier process of the run is locked out. If you had
+    stated that a node is powered off and it is still unreachable, you must
+    confirm this again.
     With the ID of a run that closed itself after a failure, the same change is
-    planned again and needs its confirmation again.
-    Exit codes: 0 done, 3 refused, 20 stopped again, 21 needs hands, 22 unknown.
+    planned again and needs a new confirmation.
+    Exit codes: 0 done, 3 refused, 20 stopped again, 21 manual intervention
+    required, 22 outcome unknown.
 
-      fab run.resume 20261125-021304-7f3a
+      pvefleet run.resume 20261125-021304-7f3a
     """
     from pvefleet.app.change import ChangeOptions
     from pvefleet.app.runs import resume_run
@@ -70,16 +74,16 @@ def resume(c, run="", yes=False, confirm=""):
     return resume_run(c.fleet, run, ChangeOptions(yes=yes, confirm=confirm, as_json=c.as_json), c.commands)
 
 
-@fleet(names=("run",), follows=True, help={"yes": "Do not ask."})
+@fleet(names=("run",), follows=True, help={"yes": _YES})
 def undo(c, run="", yes=False):
-    """Take back what a run has done.
+    """Undo the changes of a run.
 
-    The last step first, each through its own gates. Without a name: the newest
-    run that is open; which one that is, you are asked. A run that closed itself
-    after a failure can be undone by its ID until another run changes the cluster.
-    Exit codes: as run.resume.
+    Steps are undone in reverse order, each after its own pre-checks. Without a
+    run ID, the newest open run is offered. A run that closed itself after a
+    failure can be undone by its ID until another run changes the cluster.
+    Exit codes: same as run.resume.
 
-      fab run.undo 20261125-021304-7f3a
+      pvefleet run.undo 20261125-021304-7f3a
     """
     from pvefleet.app.change import ChangeOptions
     from pvefleet.app.runs import undo_run
@@ -89,28 +93,28 @@ def undo(c, run="", yes=False):
 
 @fleet(names=("run",))
 def pause(c, run):
-    """Ask a run to stop before its next step.
+    """Pause a run before its next step.
 
-    What is under way is finished.
-    Exit codes: 0, 11 no node was told, 20 some were not.
+    Steps that are in progress are completed first.
+    Exit codes: 0 requested, 11 no node reachable, 20 some nodes unreachable.
 
-      fab run.pause 20261125-021304-7f3a
+      pvefleet run.pause 20261125-021304-7f3a
     """
     from pvefleet.app.runs import pause_run
 
     return pause_run(c.fleet, run)
 
 
-@fleet(follows=True, help={"run": "Which one, where several are open.", "yes": "Do not ask."})
+@fleet(follows=True, help={"run": "ID of the run; required if several runs are open.", "yes": _YES})
 def clean(c, run="", yes=False):
-    """Put back what an abandoned run has set.
+    """Abort a run and revert its temporary settings.
 
-    What it set for a time, through the same gates as setting it; then it is
-    closed. What it did for good stays done. A lease whose owner died before its
-    first step is given up.
-    Exit codes: as run.resume.
+    Each setting is reverted after the usual pre-checks, and the run is closed.
+    Permanent changes are kept. Also releases a stale lease, such as that of a
+    process that was killed before its first step.
+    Exit codes: same as run.resume.
 
-      fab run.clean
+      pvefleet run.clean
     """
     from pvefleet.app.change import ChangeOptions
     from pvefleet.app.runs import clean_run

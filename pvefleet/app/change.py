@@ -6,7 +6,6 @@ import shlex
 import sys
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import Any
 
 from pvefleet.app.consent import Typed, agree_to, ask_now, read_accepts
@@ -20,6 +19,7 @@ from pvefleet.cluster.standing_checks import without_newcomers
 from pvefleet.core.errors import NodeUnfit, NotNow, Refused
 from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.fingerprint import Whose
+from pvefleet.core.program import program_name
 from pvefleet.engine import copies, planning, runs
 from pvefleet.engine.journal import state
 from pvefleet.engine.observations import Looks
@@ -33,7 +33,7 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.skipped_node import among, without_gone, without_login, without_silent, without_unfit
 from pvefleet.views.present import present_aside, present_plan
 from pvefleet.views.progress import progress
-from pvefleet.views.run import print_impact
+from pvefleet.views.run import accept_flags, print_impact, print_refused_plan, refusal
 
 _PATIENCE, _PAUSE = 600.0, 10.0
 """Seconds for which a change that nobody attends waits for others, and between two tries."""
@@ -174,8 +174,9 @@ def _clean_broken_off(fleet: Fleet, name: str, options: ChangeOptions, *, but: C
         missed = one.closed and any(lease.run == run for lease in known.leases)
         if same or missed or (ended and has_left_nothing(one)):
             clean_run(fleet, run, replace(options, yes=True), ended=True)
-            what = "is over, and its lease given up" if missed else "was broken off, and is closed"
-            present_aside(f"run {run} {what} now")
+            present_aside(
+                f"released the stale lease of finished run {run}" if missed else f"closed interrupted run {run}"
+            )
             return run
     return ""
 
@@ -205,10 +206,7 @@ def _change_now(
             runs_it = planned.report.steps and not planned.report.refusals
             return replace(planned.report, next_command=_doing_it(sys.argv)) if runs_it else planned.report
         if planned.report.refusals:
-            _show(replace(planned.report, next_command=""), options)
-            raise Refused(
-                f"refused, nothing was changed: {planned.report.reasons[0]}", hint=planned.report.next_command
-            )
+            raise _refuse(planned.report, options)
         if options.unattended:
             tell_once(site.folder.parent / "told", procedure, planned.report)
         if not planned.report.steps:
@@ -223,10 +221,9 @@ def _change_now(
 
 def _doing_it(typed: Sequence[str]) -> str:
     """Return the command line that does what the one that was typed only plans."""
-    program, words = Path(typed[0]), [word for word in typed[1:] if word != "--plan"]
+    words = [word for word in typed[1:] if word not in ("--plan", "--dry-run")]
     asked = [] if len(words) < len(typed) - 1 else ["--apply"]
-    begin = ["python3", str(program)] if program.suffix == ".pyz" else [program.name]
-    return shlex.join([*begin, *words, *asked])
+    return f"{program_name(typed[0])} {shlex.join([*words, *asked])}"
 
 
 def new_run(fleet: Fleet) -> str:
@@ -235,17 +232,24 @@ def new_run(fleet: Fleet) -> str:
     return f"{stamp}-{fleet.environment.nonce()[:4]}"
 
 
-def _show(report: PlanReport, options: ChangeOptions) -> None:
+def _refuse(report: PlanReport, options: ChangeOptions) -> Refused:
+    """Show the findings of a refused plan, and return the error. With ``--json`` the error itself has the reason."""
     if not options.as_json:
-        present_plan(report, view_of)
+        present_plan(report, lambda _report: print_refused_plan)
+    flags = accept_flags(report)
+    return Refused(
+        f"refused, no changes were made: {report.reasons[0] if options.as_json else refusal(report)}",
+        hint=f"to accept the risk, add {flags}" if flags else report.next_command,
+    )
 
 
 def _ask(planned: planning.Planned, options: ChangeOptions, environment: Environment) -> str:
     """Show the plan and obtain the operator's consent. Return the confirmation text, if the plan has one."""
     report = planned.report
-    _show(report, options)
     prompts = environment.interactive and not (options.confirm if report.confirmation else options.yes)
-    if options.as_json and prompts:
+    if not options.as_json:
+        present_plan(report, view_of)
+    elif prompts:
         present_plan(report.impact, lambda _lines: print_impact)
     alternatives = planned.procedure.alternative_confirmations(planned.premise)
     return agree_to(

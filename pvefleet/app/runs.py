@@ -12,10 +12,12 @@ from pvefleet.app.consent import ask_now, consent, typed_text
 from pvefleet.app.own_commands import OwnCommands
 from pvefleet.app.registry import of_runbooks, procedure_class
 from pvefleet.app.retry import retry_run
+from pvefleet.app.run_lookup import LIST_RUNS, find_run
 from pvefleet.cluster.run import PASSED, RunListReport, RunNoteReport, RunReport, RunRow, RunState, ShownRun
 from pvefleet.core.errors import NotUnderstood, Refused, UsageError
 from pvefleet.core.fingerprint import Whose
 from pvefleet.core.node import Node
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import script
 from pvefleet.engine import copies, guard, lease, runs, shown
 from pvefleet.engine.codec import BadJournal
@@ -46,10 +48,10 @@ def _stray(run: str, known: Known) -> str:
     """Return what is to be said of a lease whose run is not in the list."""
     nodes = ", ".join(sorted(one.node for one in known.leases if one.run == run))
     if any(one.run == run for one in known.brought):
-        return f"{nodes} came with the lease of another cluster's run: fab run.clean --run {run} gives it up"
+        return f"a run of another cluster left its lease on {nodes}; release it: {PROGRAM} run.clean --run {run}"
     if any(one.header.id == run for one in known.strangers):
-        return f"{nodes}: run {run} holds the lease, and it is another cluster's: fab run.show {run} says whose"
-    return f"run {run} holds the lease of {nodes} and has no journal: fab run.clean --run {run}"
+        return f"a run of another cluster holds the lease on {nodes}; show details: {PROGRAM} run.show {run}"
+    return f"run {run} holds the lease on {nodes} but has no journal; release it: {PROGRAM} run.clean --run {run}"
 
 
 def show_run(fleet: Fleet, run: str = "") -> ShownRun | RunNoteReport:
@@ -63,8 +65,8 @@ def run_meant(fleet: Fleet, run: str) -> KnownRun | RunNoteReport:
     site = site_of(fleet)
     known = copies.look(site)
     if not run and not known.runs:
-        return _nothing(fleet, known, "no run is known")
-    return _named_run(site, known, run) if run else known.runs[0]
+        return _nothing(fleet, known, "no runs found")
+    return find_run(site, known, run) if run else known.runs[0]
 
 
 def shown_run(site: Site, one: KnownRun) -> ShownRun:
@@ -87,11 +89,14 @@ def _under_way(report: RunReport, alive: bool | None, notes: list[str]) -> tuple
     Nobody goes on with what still goes on.
     """
     if alive is None:
-        return report, [*notes, f"whether it still runs is known on the machine of {report.owner} alone"]
+        return report, [*notes, f"the run may still be active; only the workstation of {report.owner} can tell"]
     if not alive:
-        return report, [*notes, "the process that worked on it has ended"]
-    pause, again = f"to have it stop before its next step: fab run.pause {report.id}", f"fab run.show {report.id}"
-    return replace(report, next=(pause, again), next_command=again), [*notes, "its process runs"]
+        return report, [*notes, "the pvefleet process of this run has exited"]
+    pause, again = (
+        f"pause the run before its next step: {PROGRAM} run.pause {report.id}",
+        f"{PROGRAM} run.show {report.id}",
+    )
+    return replace(report, next=(pause, again), next_command=again), [*notes, "the run is still in progress"]
 
 
 def _nothing(fleet: Fleet, known: Known, what: str) -> RunNoteReport:
@@ -103,15 +108,20 @@ def pause_run(fleet: Fleet, run: str) -> RunNoteReport:
     """Ask a run to stop before its next step, on every node that can be reached."""
     site = site_of(fleet)
     if not run:
-        raise UsageError("which run?", hint="fab run.list shows them")
-    known = _named_run(site, copies.look(site), run)
+        raise UsageError("a run ID is required", hint=LIST_RUNS)
+    known = find_run(site, copies.look(site), run)
     if known.closed:
         raise _over(known)
     run = known.header.id
     nodes = [site.nodes[name] for name in known.header.nodes if name in site.nodes]
     said = site.on_nodes(lambda node: script(node, guard.PAUSE, run, timeout=_SECONDS).exit, nodes, _SECONDS)
     told = tuple(one.node for one in said if one.value == 0)
-    return RunNoteReport(run, "it stops before its next step", told, tuple(one.node for one in said if one.value != 0))
+    return RunNoteReport(
+        run,
+        "pause requested; the run will stop before its next step",
+        told,
+        tuple(one.node for one in said if one.value != 0),
+    )
 
 
 def resume_run(
@@ -121,12 +131,12 @@ def resume_run(
 
     That of a runbook needs our *commands*.
     """
-    return _take_up(fleet, run, options, "Go on with", runs.resume, commands=commands)
+    return _take_up(fleet, run, options, "Resume", runs.resume, commands=commands)
 
 
 def undo_run(fleet: Fleet, run: str, options: ChangeOptions) -> RunReport | RunNoteReport:
     """Take back what a run has done; the newest that is open where none is named."""
-    return _take_up(fleet, run, options, "Take back", runs.undo)
+    return _take_up(fleet, run, options, "Undo", runs.undo)
 
 
 def _newest_open(site: Site, known: Known, options: ChangeOptions) -> KnownRun | str:
@@ -137,11 +147,13 @@ def _newest_open(site: Site, known: Known, options: ChangeOptions) -> KnownRun |
     found = [one for one in known.runs if not one.closed]
     left = [one for one in found if not copies.worked_on(site.folder, one.header.id)]
     if not left:
-        return f"run {found[0].header.id} is running, and no other is open" if found else "no run is open"
+        return f"run {found[0].header.id} is in progress, and no other run is open" if found else "no run is open"
     if options.yes:
         if len(left) > 1:
-            raise UsageError(f"{len(left)} runs are open: name one", hint=", ".join(one.header.id for one in left))
-        present_aside(f"run {left[0].header.id} is the one that is open")
+            raise UsageError(
+                f"{len(left)} runs are open", hint=f"specify a run ID: {', '.join(one.header.id for one in left)}"
+            )
+        present_aside(f"using the only open run, {left[0].header.id}")
     return left[0]
 
 
@@ -156,7 +168,7 @@ def clean_run(fleet: Fleet, run: str, options: ChangeOptions, *, ended: bool = F
     if not run:
         left = {one.header.id for one in known.runs if not one.closed} | {one.run for one in known.leases}
         if len(left) > 1:
-            raise UsageError(f"{len(left)} runs are open", hint=f"--run names one: {', '.join(sorted(left))}")
+            raise UsageError(f"{len(left)} runs are open", hint=f"select a run with --run: {', '.join(sorted(left))}")
         if left:
             return clean_run(fleet, left.pop(), options)
         return _nothing(fleet, known, "no run is open")
@@ -166,7 +178,7 @@ def clean_run(fleet: Fleet, run: str, options: ChangeOptions, *, ended: bool = F
         held = [one.node for one in known.leases if one.run == run]
         if held and all(one.closed for one in known.runs):
             return _release(fleet, run, known, options, held)
-    return _take_up(fleet, run, options, "Put back what is set for a time by", runs.clean, ended=ended)
+    return _take_up(fleet, run, options, "Abort and revert the temporary settings of", runs.clean, ended=ended)
 
 
 def _take_up(
@@ -182,7 +194,7 @@ def _take_up(
     with progress(as_json=options.as_json, quiet=options.unattended) as tell:
         site = site_of(fleet, tell)
         known = copies.look(site)
-        found = _named_run(site, known, run) if run else _newest_open(site, known, options)
+        found = find_run(site, known, run) if run else _newest_open(site, known, options)
         if isinstance(found, str):
             return _nothing(fleet, known, found)
         run = found.header.id
@@ -225,8 +237,8 @@ def _take_up_runbook(
 ) -> RunReport:
     if go is runs.undo:
         raise Refused(
-            "a runbook is not taken back: each change that it has made is a run of its own",
-            hint=f"fab run.list shows them; fab run.clean --run {found.header.id} closes this one",
+            "cannot undo a runbook run: each change that it made is a separate run",
+            hint=f"run.list shows those runs. To abort the runbook run: {PROGRAM} run.clean --run {found.header.id}",
         )
     if found.judgement.whose is Whose.NOT_KNOWN:
         _claim(fleet, found, options)
@@ -244,14 +256,14 @@ def _require_latest_change(failed: KnownRun, known: Known) -> None:
         if is_later and not later.of_runbook and history(later.entries).acted:
             raise Refused(
                 f"cannot undo run {failed.header.id}: run {later.header.id} has changed the cluster since",
-                hint=f"fab run.show {failed.header.id}",
+                hint=f"{PROGRAM} run.show {failed.header.id}",
             )
 
 
 def _over(run: KnownRun) -> Refused:
     """Return why nobody can do anything with a run any more."""
     now = state(run.entries).words
-    return Refused(f"run {run.header.id} is over: {now}", hint=f"fab run.show {run.header.id}")
+    return Refused(f"run {run.header.id} is already closed ({now})", hint=f"{PROGRAM} run.show {run.header.id}")
 
 
 def _summary(run: KnownRun, procedure: Procedure[Any]) -> str:
@@ -264,8 +276,8 @@ def _claim(fleet: Fleet, found: KnownRun, options: ChangeOptions) -> None:
     """Have the operator say that a run is this cluster's, where its journal does not; its copies remember it."""
     header = found.header
     question = (
-        f"Run {header.id} was begun by {header.owner} at {header.started} on {', '.join(header.nodes)} of a cluster "
-        f"named {header.cluster}, and {found.judgement.why}. Is it this one?"
+        f"Run {header.id} was started by {header.owner} at {header.started} on {', '.join(header.nodes)} in a cluster "
+        f"named {header.cluster}, but {found.judgement.why}. Does the run belong to this cluster?"
     )
     consent(question, yes=options.yes, environment=fleet.environment)
 
@@ -274,7 +286,12 @@ def _still_off(procedure: Procedure[Any], silent: Sequence[str], options: Change
     """Have the operator state again which nodes are off: since the run was begun, somebody may have started them."""
     stated = ", ".join(word.text for node, word in procedure.words.items() if node in silent)
     if stated:
-        typed_text(stated, "state that this is so still", confirm=options.confirm, environment=fleet.environment)
+        typed_text(
+            stated,
+            "state that the unreachable nodes are still powered off",
+            confirm=options.confirm,
+            environment=fleet.environment,
+        )
 
 
 def _release(fleet: Fleet, run: str, known: Known, options: ChangeOptions, held: Sequence[str]) -> RunNoteReport:
@@ -285,14 +302,14 @@ def _release(fleet: Fleet, run: str, known: Known, options: ChangeOptions, held:
     site = site_of(fleet)
     nodes = sorted(set(held))
     stranger = next((one for one in known.strangers if one.header.id == run), None)
-    what = "is over" if known.runs else "was never begun"
+    what = "is closed" if known.runs else "was never started"
     left: tuple[str, ...] = ()
     if stranger:
-        what = f"is not this cluster's: {stranger.judgement.why}"
+        what = f"belongs to another cluster: {stranger.judgement.why}"
         left = shown.left_behind(stranger.entries, _lanes(stranger) or ())
     elif any(one.run == run for one in known.brought):
-        what = "is another cluster's"
-    question = f"Run {run} {what}. Give its lease on {', '.join(nodes)} up?"
+        what = "belongs to another cluster"
+    question = f"Run {run} {what}. Release its lease on {', '.join(nodes)}?"
     consent(question, yes=options.yes, environment=fleet.environment)
     mine = lease.Lease(run, _next_epoch(known, run, 0), site.owner)
     there = [site.nodes[name] for name in nodes]
@@ -300,7 +317,7 @@ def _release(fleet: Fleet, run: str, known: Known, options: ChangeOptions, held:
     everywhere = [*there, *(node for node in site.nodes.values() if node.name not in nodes)]
     kept = lease.release(mine, everywhere, site.on_nodes)
     given_up = tuple(name for name in nodes if name not in kept)
-    done = f"its lease is given up; not put back: {'; '.join(left)}" if left else "its lease is given up"
+    done = f"lease released; not reverted: {'; '.join(left)}" if left else "lease released"
     return RunNoteReport(run, done, given_up, tuple(name for name in nodes if name in kept))
 
 
@@ -314,41 +331,13 @@ def _holders(site: Site, known: Known, found: KnownRun, *, dispensable: Sequence
     away = [name for name in found.header.nodes if name in unread or name not in site.nodes]
     missing = [name for name in away if name not in dispensable]
     if missing:
-        why = unread.get(missing[0], "it is not in hosts.toml")
+        why = unread.get(missing[0], "the node is not in hosts.toml")
         raise Refused(
-            f"{missing[0]} holds the run's lease and cannot be asked: {why}",
-            hint="an older process of this run may still act there; make it reachable, or make sure that it is off",
+            f"{missing[0]} holds the run's lease but is unreachable: {why}",
+            hint=f"an earlier process of this run may still be making changes on {missing[0]}; "
+            "restore access to the node, or make sure that it is powered off",
         )
     return tuple(site.nodes[name] for name in found.header.nodes if name not in away)
-
-
-def _named_run(site: Site, known: Known, run: str) -> KnownRun:
-    """Return the run that somebody means by its name or the beginning of that."""
-    matches = _named(run, known.runs)
-    if not matches and len(strangers := _named(run, known.strangers)) == 1:
-        raise _not_ours(strangers[0], known)
-    if len(matches) != 1:
-        what = f"{len(matches)} runs of {site.cluster} begin" if matches else f"no run of {site.cluster} begins"
-        unread = "; ".join(why for _, why in known.unread)
-        raise UsageError(f"{what} with {run}", hint=(not matches and unread) or "fab run.list shows them")
-    return matches[0]
-
-
-def _named(run: str, known: Sequence[KnownRun]) -> list[KnownRun]:
-    """Return the run of that name, or those whose name begins so."""
-    return [one for one in known if one.header.id == run] or [one for one in known if one.header.id.startswith(run)]
-
-
-def _not_ours(stranger: KnownRun, known: Known) -> Refused:
-    header = stranger.header
-    begun = f"run {header.id} ({header.procedure}, begun by {header.owner} at {header.started})"
-    if nodes := sorted(one.node for one in known.brought if one.run == header.id):
-        hint = f"fab run.clean --run {header.id} gives up its lease on {', '.join(nodes)}, and changes nothing else"
-    elif inside := sorted(one.node for one in known.leases if one.run == header.id):
-        hint = f"{inside[0]} itself is in that one, and holds its lease: there, inv run.show {header.id}"
-    else:
-        hint = "PVEFLEET_HOSTS names another hosts.toml: go on with the one of that cluster"
-    return Refused(f"{begun} is not this cluster's: {stranger.judgement.why}", hint=hint)
 
 
 def _procedure(known: KnownRun) -> Procedure[Any]:
@@ -356,7 +345,8 @@ def _procedure(known: KnownRun) -> Procedure[Any]:
         return runs.procedure_of(known.header, procedure_class(known.header.procedure))
     except BadJournal as error:
         raise NotUnderstood(
-            f"run {known.header.id}: {error}", hint="go on with the version of pvefleet that started it"
+            f"cannot read the journal of run {known.header.id}: {error}",
+            hint="use the version of pvefleet that started the run",
         ) from error
 
 

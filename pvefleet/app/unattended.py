@@ -22,7 +22,7 @@ def tell_once(folder: Path, procedure: Procedure[Any], report: PlanReport) -> No
     found = [one for one in report.findings if one.code in procedure.told_once]
     for one in found:
         if new := [line for line in one.evidence if line not in known]:
-            present_aside(f"{one.message} ({one.code}, told once): {'; '.join(new)}")
+            present_aside(f"{one.message} ({one.code}, reported only once): {'; '.join(new)}")
     lines = {line for one in found for line in one.evidence}
     if lines != known:
         with suppress(OSError):

@@ -20,26 +20,26 @@ def _tasks(facts: ClusterFacts, node: str) -> tuple[DetachedTask, ...] | None:
 def idle(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
     """Is it known that the task does not run?"""
     if _tasks(facts, node) is None:
-        return unmet(f"it was not seen what still runs on {node}")
+        return unmet(f"the background tasks on {node} could not be read")
     found = task_on(facts, node=node, task=task)
-    return unmet(f"an earlier attempt still runs on {node}: {found.said}") if found and found.runs else MET
+    return unmet(f"an earlier attempt is still running on {node}: {found.said}") if found and found.runs else MET
 
 
 def not_failed(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
     """Has the task ended well? While it runs, what it says; where it has failed, waiting is no use."""
     found = task_on(facts, node=node, task=task)
     if found is None:
-        return unmet(f"it was not seen what runs on {node}")
+        return unmet(f"the state of background task {task} on {node} is unknown")
     if found.runs:
-        return unmet(f"{node}: {found.said or 'it has said nothing yet'}")
+        return unmet(f"{node}: {found.said or 'the task is running, with no output yet'}")
     return lost(f"{node}: {found.failure}") if found.failure else MET
 
 
 def none_left(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
     """Is nothing left of one of many tasks? One that has ended well leaves nothing, one that failed says why."""
     if _tasks(facts, node) is None:
-        return unmet(f"it was not seen what runs on {node}")
+        return unmet(f"the background tasks on {node} could not be read")
     found = task_on(facts, node=node, task=task)
     if found is None:
         return MET
-    return lost(found.failure) if found.failure else unmet(found.said or "it waits for its turn")
+    return lost(found.failure) if found.failure else unmet(found.said or f"the task is queued on {node}")

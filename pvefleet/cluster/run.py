@@ -162,12 +162,11 @@ class RunState(StrEnum):
 
 
 _WORDS = {
-    RunState.RUNNING: "not over",
-    RunState.PARTLY: "done in part",
+    RunState.RUNNING: "unfinished",
+    RunState.PARTLY: "finished with errors",
     RunState.STOPPED: "stopped midway",
     RunState.STUCK: "failed midway",
-    RunState.UNDONE: "taken back",
-    RunState.CLEANED: "cleaned up",
+    RunState.CLEANED: "aborted",
 }
 CLOSED = frozenset({RunState.DONE, RunState.PARTLY, RunState.REFUSED, RunState.UNDONE, RunState.CLEANED})
 """The states after which a run is over."""
@@ -239,6 +238,7 @@ class RunReport:
             run is only shown or taken up again.
         summary: what it does, a clause that begins with a verb.
         next_command: what comes next, as it is typed; empty where there is nothing.
+        seconds: for how long processes have worked on it, without the time between attempts; None if unknown.
     """
 
     id: str
@@ -256,6 +256,7 @@ class RunReport:
     findings: tuple[Finding, ...] = ()
     summary: str = ""
     next_command: str = ""
+    seconds: int | None = None
 
     @property
     def exit_code(self) -> ExitCode:
@@ -376,6 +377,7 @@ class RunEvent:
         number, count: which step this is, from 1, and how many there are.
         summary: what the run does, where it has begun.
         over: how many of the steps had ended before, where a run has begun again.
+        check_only: the step has no commands; it verifies or waits.
     """
 
     event: str
@@ -390,3 +392,4 @@ class RunEvent:
     count: int = 0
     summary: str = ""
     over: int = 0
+    check_only: bool = False

@@ -11,7 +11,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.held_run import HeldRun
 from pvefleet.findings.runs import CHANGE_AT_WORK, CHANGE_NOT_OVER, LEASE_LEFT
 
-_STOPPED = {"stopped": "has stopped midway", "stuck": "is stuck", "paused": "is paused"}
+_STOPPED = {"stopped": "stopped midway", "stuck": "failed midway", "paused": "is paused"}
 """The journal's last word on a run that no process works on."""
 _QUIET = 1800.0
 """Seconds for which a process may write nothing: it waits, where no command of it runs on a node."""
@@ -34,26 +34,26 @@ def _judged(facts: ClusterFacts, run: str, copies: Mapping[str, HeldRun]) -> Fin
     # A node that was cut off meanwhile knows less.
     known = max(copies.values(), key=lambda one: (one.at, one.procedure))
     quiet = min(one.quiet for one in copies.values())
-    what = f"{known.procedure or 'a change'} of {known.owner}"
-    evidence = [f"run {run}, begun {known.started}"] if known.started else [f"run {run}"]
-    evidence.append(f"it holds {', '.join(copies)}; its last word was {span(max(0.0, quiet))} ago")
+    what = f"{known.procedure or 'a run'} by {known.owner}"
+    evidence = [f"run {run}, started {known.started}"] if known.started else [f"run {run}"]
+    evidence.append(f"lease held on {', '.join(copies)}; last journal entry {span(max(0.0, quiet))} ago")
     if left := _left(facts, known, copies) if quiet > _BETWEEN else "":
-        return LEASE_LEFT.finding(run, f"{', '.join(copies)} still holds the lease of {what}, which {left}", evidence)
+        return LEASE_LEFT.finding(run, f"stale lease on {', '.join(copies)}: {what} {left}", evidence)
     if known.state in _STOPPED:
         return CHANGE_NOT_OVER.finding(run, f"{what} {_STOPPED[known.state]}", evidence)
     if any(one.acts for one in copies.values()) or quiet < _QUIET:
-        since = f" since {known.started}" if known.started else ""
-        return CHANGE_AT_WORK.finding(run, f"{what} is under way{since}", evidence)
-    return CHANGE_NOT_OVER.finding(run, f"{what} is not over, and seems to have broken off", evidence)
+        since = f" (started {known.started})" if known.started else ""
+        return CHANGE_AT_WORK.finding(run, f"{what} is in progress{since}", evidence)
+    return CHANGE_NOT_OVER.finding(run, f"{what} is unfinished and appears to have been interrupted", evidence)
 
 
 def _left(facts: ClusterFacts, known: HeldRun, copies: Mapping[str, HeldRun]) -> str:
     """Return why nobody needs the lease any more, a clause; empty where the run may go on."""
     said = {node.name: node.fingerprint for node in facts.seen if node.name in copies}
     if judge(known.cluster, said, list(copies)).whose is Whose.ANOTHER:
-        return "is another cluster's"
+        return "belongs to another cluster"
     if not known.procedure:
-        return "was never begun"
+        return "was never started"
     asked = {node.name for node in facts.seen if node.held_run and node.held_run.problem is None}
     # All that take part hold the lease until the end, and give it up together.
-    return "is over" if asked.intersection(known.nodes) - copies.keys() else ""
+    return "has already finished" if asked.intersection(known.nodes) - copies.keys() else ""

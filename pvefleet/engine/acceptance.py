@@ -8,6 +8,9 @@ from dataclasses import dataclass
 from pvefleet.cluster.run import TakenRisk
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding, Severity
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.subject import same_subject
+from pvefleet.core.words import listed
 from pvefleet.findings.catalogue import singly
 from pvefleet.findings.failover import TARGET_NOT_VERIFIED
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD
@@ -27,7 +30,7 @@ class Accept:
     def covers(self, finding: Finding) -> bool:
         """Is this about that finding?"""
         every = not self.subject and not singly(self.code)
-        return self.code == finding.code and (every or self.subject == finding.subject)
+        return self.code == finding.code and (every or same_subject(self.subject, finding.subject))
 
     @property
     def key(self) -> str:
@@ -49,12 +52,18 @@ def require_fit(weighed: Weighed) -> None:
     """Raise UsageError for an accept that matches nothing in the way, or what cannot be accepted."""
     if weighed.forbidden:
         raise UsageError(
-            f"{weighed.forbidden[0].key} cannot be accepted", hint="docs/findings.md says which risks can be taken"
+            f"{weighed.forbidden[0].key} cannot be overridden with --accept",
+            hint=f"fix the cause instead: {PROGRAM} explain {weighed.forbidden[0].code}",
         )
     if weighed.useless:
+        accept = weighed.useless[0]
+        subjects = [risk.subject for risk in weighed.taken if risk.code == accept.code]
+        subjects += [finding.subject for finding in weighed.refusing if finding.code == accept.code]
         raise UsageError(
-            f"--accept {weighed.useless[0].key} matches nothing that stands in the way",
-            hint="leave it out: an accept is about a risk that is there",
+            f"--accept {accept.key} does not match any finding that blocks this change",
+            hint=f"the subjects of {accept.code} are: {listed(subjects)}"
+            if subjects
+            else "remove this --accept option",
         )
 
 

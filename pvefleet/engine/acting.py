@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 
 from pvefleet.core.errors import ExitCode, NodeError, OutcomeUnknown, Superseded, TimedOut
 from pvefleet.core.node import CommandResult, Node
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import script
 from pvefleet.engine import guard
 from pvefleet.engine.drive import Declined, Failed, NotRun, Pausing
@@ -136,14 +137,14 @@ def _understood(name: str, answer: _Said | None, nonce: str, count: int) -> Sequ
 
 def _one(name: str, text: str, declined: bool) -> Declined | Failed | None:
     if declined:
-        return Declined(f"{name} said: {guard.last_words(text)}")
+        return Declined(f"{name} reported: {guard.last_words(text)}")
     failed = guard.failure(text)
-    return Failed(f"{name} said: {failed}") if failed else None
+    return Failed(f"{name} reported: {failed}") if failed else None
 
 
 def superseded(node: str, said: str) -> Superseded:
     """Return the error of a process whose run another one has taken over, as a node told it."""
     return Superseded(
-        f"this process may do nothing any more: on {node} {said.strip()}",
-        hint="either another process has taken the run over, or the node has lost the lease; check with fab run.list",
+        f"this process no longer controls the run and has stopped; {node} reported: {said.strip()}",
+        hint=f"another process took over the run, or the node lost the lease. List the runs: {PROGRAM} run.list",
     )

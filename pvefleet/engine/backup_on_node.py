@@ -30,46 +30,47 @@ _ROOT, _IS_FOLDER = 0, 4
 """The inode of the top directory, and the type of a directory, in pmxcfs's database."""
 
 RESTORE = """\
-Backup of {node}, made before {reason}.
+Configuration backup of {node}, made before {reason}.
 
-Is it of the cluster that you stand before? On any of its nodes:
+First check that this backup belongs to your cluster. On any node of the cluster:
   echo "{digest}  {file}" | sha256sum --check
-Where that does not say OK, it is another one, whatever its name, or its key was replaced since. Then take single files
-out of here, and neither config.db nor anything of etc/corosync: the node would leave the cluster that it is in.
+If this does not print OK, the backup is from another cluster (even if the name is the same), or the key was replaced.
+In that case restore single files only. Do not restore config.db or etc/corosync: the node would leave its cluster.
 
-config.db        the database of /etc/pve, consistent; neither it nor a key is in a copy fetched without its secrets
-etc/pve          the files in it
-etc/corosync     corosync.conf, authkey, the QDevice's keys
-etc/network ...  this node's own network
-manifest.json    SHA-256 of every file
+config.db        consistent copy of the pmxcfs database (omitted, like all keys, if downloaded without secrets)
+etc/pve          the files in that database
+etc/corosync     corosync.conf, authkey and the QDevice keys
+etc/network ...  network configuration of this node
+manifest.json    SHA-256 checksum of each file
 
-One file, while the cluster lives, on any node with quorum:
+Restore a single file in a running cluster, on any quorate node:
   cp etc/pve/storage.cfg /etc/pve/storage.cfg
-Not corosync.conf, whose version has to rise with each change: fab cluster.set-totem and its like write that one.
+Do not restore corosync.conf this way, because its config_version must increase with each change. Change it with
+pvefleet cluster.set-totem and the related commands.
 
-A node that was removed, here NAME, comes back with an empty directory:
-  fab -H NAME cluster.reset
-  fab -H NAME cluster.join
-etc/corosync/corosync.conf has the addresses and votes that it had, should they not be those of hosts.toml (--address,
---votes). Then, on any node with quorum, what it had of its own: description, ACME, firewall, its own certificate:
+Add a removed node (here NAME) again. It joins with an empty node directory:
+  pvefleet -H NAME cluster.reset
+  pvefleet -H NAME cluster.join
+If its addresses or votes differed from hosts.toml, find them in etc/corosync/corosync.conf and pass --address and
+--votes. Then restore the node's description, ACME settings, firewall rules and custom certificate, on any quorate node:
   for file in config host.fw pveproxy-ssl.pem pveproxy-ssl.key; do
     [ ! -e etc/pve/nodes/NAME/$file ] || cp etc/pve/nodes/NAME/$file /etc/pve/nodes/NAME/$file
   done
-and on NAME itself: systemctl reload-or-restart pveproxy
-Guests, HA, replication, storages and jobs were not touched by the removal. What was changed by hand for its sake stands
-in etc/pve as it was: diff -r etc/pve /etc/pve
+Then, on NAME: systemctl reload-or-restart pveproxy
+The removal did not change guests, HA, replication, storages or jobs. If you edited these for the removal, etc/pve has
+the previous versions: diff -r etc/pve /etc/pve
 
-This node's network:
+Restore the network configuration of this node:
   cp -a etc/network/. /etc/network/ && ifreload -a
 
-All of /etc/pve: only on a node that stands alone, or where no other node of its cluster runs. Members that meet again
-all take the database with the highest version, whichever is the right one.
+Restore all of /etc/pve only on a standalone node, or while no other node of its cluster is running. When members
+reconnect, they all adopt the database with the highest version, even if it is the wrong one.
   systemctl stop pve-cluster corosync
   rm -f /var/lib/pve-cluster/config.db-wal /var/lib/pve-cluster/config.db-shm
   install -m 0600 config.db /var/lib/pve-cluster/config.db
   cp -a etc/corosync/. /etc/corosync/
   systemctl start pve-cluster
-With the other nodes of its cluster off it has no quorum: pvecm expected 1
+While the other nodes are powered off, the node is not quorate. To regain quorum: pvecm expected 1
 """
 
 
@@ -150,7 +151,7 @@ def _copy_database(source: Path, target: Path) -> int:
         copy.execute("PRAGMA journal_mode=DELETE")
         (said,) = copy.execute("PRAGMA quick_check(1)").fetchone()
         if said != "ok":
-            raise sqlite3.DatabaseError(f"{source} is damaged: {said}")
+            raise sqlite3.DatabaseError(f"{source} is corrupt: {said}")
         (version,) = copy.execute("SELECT max(version) FROM tree").fetchone()
         return int(version or 0)
 

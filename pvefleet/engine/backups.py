@@ -36,16 +36,16 @@ def keep(procedure: Procedure[Any], site: Site, mine: Lease, holders: Sequence[N
     for outcome in site.on_nodes(work, holders, _SECONDS):
         result = outcome.value
         if result is None:
-            why = outcome.error.message if outcome.error else "it did not answer in time"
+            why = outcome.error.message if outcome.error else f"timed out after {_SECONDS:g} s"
         elif result.exit != 0:
             why = (result.error_text.strip() or result.text.strip()).rpartition("\n")[2]
         else:
             continue
-        raise Refused(f"no backup of {outcome.node}'s configuration: {why}", hint="nothing was changed")
+        raise Refused(f"cannot back up the configuration of {outcome.node}: {why}", hint="no changes were made")
 
 
 def note(run: str) -> str:
     """Return where the backups of a run are, for its report."""
     from pvefleet.engine import backup_on_node
 
-    return f"backup of the configuration, on every node: {backup_on_node.FOLDER}/{run}"
+    return f"configuration backup on each node: {backup_on_node.FOLDER}/{run}"

@@ -62,7 +62,7 @@ def _decode(kind: Any, data: Any, where: str) -> Any:
         try:
             return kind(data)
         except ValueError:
-            raise BadJournal(f"{where}: {data!r} is no {kind.__name__}") from None
+            raise BadJournal(f"{where}: {data!r} is not a valid {kind.__name__}") from None
     if kind is float and type(data) is int:
         return float(data)
     _want(type(data) is kind, where, kind.__name__, data)
@@ -77,7 +77,7 @@ def _one_of(kinds: tuple[Any, ...], data: Any, where: str) -> Any:
             return _decode(kind, data, where)
         except BadJournal:
             continue
-    raise BadJournal(f"{where}: {data!r} fits none of its types")
+    raise BadJournal(f"{where}: {data!r} does not match any allowed type")
 
 
 def _collection(origin: type, kinds: tuple[Any, ...], data: Any, where: str) -> Any:
@@ -93,7 +93,7 @@ def _record(kind: Any, data: Any, where: str) -> Any:
     hints = _hints(kind)
     if data.keys() != hints.keys():
         if unknown := sorted(data.keys() - hints.keys()):
-            raise BadJournal(f"{where} has {', '.join(unknown)}, which a newer version of pvefleet wrote")
+            raise BadJournal(f"{where} has fields from a newer version of pvefleet: {', '.join(unknown)}")
         if missing := sorted((hints.keys() - data.keys()) & _required(kind)):
             raise BadJournal(f"{where} lacks {', '.join(missing)}")
     return kind(**{name: _decode(hints[name], value, f"{where}.{name}") for name, value in data.items()})
@@ -114,4 +114,4 @@ def _required(kind: Any) -> frozenset[str]:
 
 def _want(holds: bool, where: str, wanted: str, data: Any) -> None:
     if not holds:
-        raise BadJournal(f"{where}: {wanted} is expected, not {data!r}")
+        raise BadJournal(f"{where}: expected {wanted}, got {data!r}")

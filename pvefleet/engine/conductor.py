@@ -184,7 +184,7 @@ class Conductor:
         """Run the commands of these players' steps."""
         if self._stopping:
             for player in players:
-                player.answer(Pausing("another part of the run has stopped"))
+                player.answer(Pausing("not started, because another step of this run has stopped"))
             return
         steps = [one.effect.step for one in players if isinstance(one.effect, Act)]
         if self._locks.wait(steps, lambda step, why, left: self._tell("waiting", step, why=why, left=left)):
@@ -339,7 +339,7 @@ class Conductor:
         try:
             copies.keep(self.site.folder, self.lease.run, entries)
         except OSError:
-            self.silent.add("this machine")
+            self.silent.add("this workstation")
 
     def entry(self, step: str, phase: str, why: str = "") -> Entry:
         """Return a new entry, which nobody has written down yet."""
@@ -360,6 +360,7 @@ class Conductor:
                 left=left,
                 number=self._position.get(step.id, 0),
                 count=self.count,
+                check_only=not step.act,
             )
         )
 

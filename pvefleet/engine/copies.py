@@ -90,7 +90,7 @@ def look(site: Site, run: str = "") -> Known:
     def read(node: Node) -> str:
         result = script(node, guard.runs("" if run else OVER), nonce, *filter(None, [run]), timeout=_SECONDS)
         if f"@{nonce} end" not in result.text:
-            raise OutcomeUnknown(node.name, f"{node.name}: its answer broke off")
+            raise OutcomeUnknown(node.name, f"{node.name}: the list of runs was truncated")
         return result.text
 
     headers: dict[str, Header] = {}
@@ -102,7 +102,7 @@ def look(site: Site, run: str = "") -> Known:
     texts: list[tuple[str, str, str, str | None]] = list(_here(site.folder, run))
     for outcome in site.on_nodes(read, list(site.nodes.values()), _SECONDS):
         if outcome.value is None:
-            why = outcome.error.message if outcome.error else f"{outcome.node} did not answer in time"
+            why = outcome.error.message if outcome.error else f"{outcome.node} did not respond in time"
             unread.append((outcome.node, why))
             continue
         for kind, name, text in _parts(outcome.value, nonce):
@@ -117,10 +117,10 @@ def look(site: Site, run: str = "") -> Known:
     for where, kind, name, said in texts:
         try:
             if said is None:
-                raise BadJournal("it cannot be read")
+                raise BadJournal("the journal could not be read")
             if kind == "run":
                 if not said.isascii():
-                    raise BadJournal("it is damaged")
+                    raise BadJournal("the journal header is corrupt")
                 header = read_header(said)
                 # A copy that was away when somebody said which cluster the run is of does not know it.
                 if name not in headers or not headers[name].fingerprint.known:
@@ -157,11 +157,13 @@ def _judge(run: KnownRun, site: Site, clusters: Mapping[str, ClusterFingerprint]
     if judgement.whose is not Whose.NOT_KNOWN:
         return judgement
     if header.cluster != site.cluster:
-        return Judgement(Whose.ANOTHER, f"it is of cluster {header.cluster}")
+        return Judgement(Whose.ANOTHER, f"the run was started on cluster {header.cluster}")
     if not set(header.nodes) & site.nodes.keys():
-        return Judgement(Whose.ANOTHER, f"it was begun on {', '.join(header.nodes)}, and none of them is in hosts.toml")
+        return Judgement(Whose.ANOTHER, f"none of the run's nodes ({', '.join(header.nodes)}) is in hosts.toml")
     if not run.closed and set(header.nodes) <= clusters.keys() and not traces & clusters.keys():
-        return Judgement(Whose.ANOTHER, f"it is open, and none of its nodes knows of it ({', '.join(header.nodes)})")
+        return Judgement(
+            Whose.ANOTHER, f"the run is open, but none of its nodes ({', '.join(header.nodes)}) has its journal"
+        )
     return judgement
 
 
@@ -188,11 +190,11 @@ def _here(folder: Path, run: str) -> Iterator[tuple[str, str, str, str | None]]:
     for place in sorted(header.parent for header in folder.glob(f"{run or '*'}/header")):
         for kind, file in (("run", place / "header"), ("journal", place / "journal")):
             try:
-                yield "this machine", kind, place.name, file.read_text(encoding="utf-8", errors="replace")
+                yield "this workstation", kind, place.name, file.read_text(encoding="utf-8", errors="replace")
             except FileNotFoundError:
                 continue
             except OSError:
-                yield "this machine", kind, place.name, None
+                yield "this workstation", kind, place.name, None
 
 
 def keep_header(folder: Path, header: Header) -> None:

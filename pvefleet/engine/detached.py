@@ -34,7 +34,7 @@ umask 077
 task=$1 seconds=$2 typed=$3 run=$4
 shift 4
 unit={UNIT}$task dir={FOLDER}/$task
-if [ -e "$dir" ] && systemctl is-active --quiet "$unit"; then echo "$unit still runs"; exit {REFUSED}; fi
+if [ -e "$dir" ] && systemctl is-active --quiet "$unit"; then echo "$unit is still running"; exit {REFUSED}; fi
 rm -rf "$dir"
 mkdir -p "$dir"
 date +%s >"$dir/began"

@@ -54,10 +54,10 @@ umask 077
 {LANGUAGE}\
 base={BASE} run=$1 epoch=$2
 dir=$base/runs/$run
-unwritable() {{ echo "$base cannot be written"; exit {Guard.DISK}; }}
+unwritable() {{ echo "cannot write to $base"; exit {Guard.DISK}; }}
 [ -d "$base/runs" ] || mkdir -p "$base/runs" || unwritable
 exec 9>>"$base/lock" || unwritable
-flock -w "$3" 9 || {{ echo "a command still acts on this node"; exit {Guard.BUSY}; }}
+flock -w "$3" 9 || {{ echo "another pvefleet command is still running on this node"; exit {Guard.BUSY}; }}
 held_run= held_epoch=0 held_by= held_in=
 [ ! -s "$base/lease" ] || IFS='\t' read -r held_run held_epoch held_by held_in <"$base/lease"
 put() {{
@@ -74,7 +74,7 @@ note() {{
 _MINE = f"""\
 {_HEAD}\
 if [ "$held_run" != "$run" ] || [ "$held_epoch" != "$epoch" ]; then
-  echo "${{held_run:-nobody}} holds the lease${{held_by:+ ($held_by)}}, attempt $held_epoch"
+  echo "the lease is held by ${{held_run:-no run}}${{held_by:+ ($held_by)}}, attempt $held_epoch"
   exit {Guard.STALE}
 fi
 """
@@ -86,7 +86,7 @@ if [ -n "$held_run" ] && [ "$held_run" != "$run" ]; then
   exit {Guard.HELD}
 fi
 if [ "$held_run" = "$run" ] && [ "$held_epoch" -ge "$epoch" ]; then
-  echo "attempt $held_epoch at this run has taken over"
+  echo "attempt $held_epoch has taken over this run"
   exit {Guard.STALE}
 fi
 # Since when has nobody taken a lease here, or given one up? Both change this folder; without any run nobody ever has.
@@ -126,7 +126,7 @@ else
   if [ -z "$owner" ]; then
     # Left by somebody who died between making it and signing it: pmxcfs gives it up once it is two minutes old.
     timeout 5 touch -d @0 {CLUSTER_LOCK} 2>/dev/null
-    timeout 5 mkdir {CLUSTER_LOCK} 2>/dev/null || {{ echo "somebody is just taking it"; exit {Guard.HELD}; }}
+    timeout 5 mkdir {CLUSTER_LOCK} 2>/dev/null || exit {Guard.HELD}
     echo "$run" | timeout 5 tee {CLUSTER_LOCK}/owner >/dev/null || exit 1
   elif [ "$owner" != "$run" ]; then
     # A run that is over has nothing to lock: without quorum it could not give its lock up.
@@ -138,10 +138,7 @@ else
     echo "$run" | timeout 5 tee {CLUSTER_LOCK}/owner >/dev/null || exit 1
     # Somebody else may have found the same: who came last has it.
     sleep 0.3
-    [ "$(timeout 3 cat {CLUSTER_LOCK}/owner 2>/dev/null)" = "$run" ] || {{
-      echo "somebody is just taking it"
-      exit {Guard.HELD}
-    }}
+    [ "$(timeout 3 cat {CLUSTER_LOCK}/owner 2>/dev/null)" = "$run" ] || exit {Guard.HELD}
   fi
 fi
 """
@@ -228,7 +225,7 @@ def act(parts: Sequence[Part], *, nonce: str, before: Sequence[str] = ()) -> str
     earlier = _note(before) if before else ""
     lines = [
         _MINE,
-        f'[ ! -e "$dir/pause" ] || {{\n{earlier}echo "a pause was asked for"\nexit {Guard.PAUSED}\n}}\n',
+        f'[ ! -e "$dir/pause" ] || {{\n{earlier}echo "a pause was requested"\nexit {Guard.PAUSED}\n}}\n',
         _note([*before, *(part.intent for part in parts)]),
         ': >"$dir/out" || unwritable\nresults=\nset --\n',
     ]
@@ -295,7 +292,7 @@ def failure(output: str) -> str:
 def last_words(output: str) -> str:
     """Return the last line that a command printed, of what :func:`said` gives."""
     lines = [line for line in output.splitlines() if not _ENDED.fullmatch(line)]
-    return failure_words.last_words(lines) or "nothing"
+    return failure_words.last_words(lines) or "no output"
 
 
 _CLUSTER = f"""\

@@ -12,6 +12,7 @@ from math import inf
 from pvefleet.core.errors import NodeError, NodeUnfit, NotNow
 from pvefleet.core.fingerprint import UNSAID, ClusterFingerprint, Judgement, Whose, judge, read_fingerprint
 from pvefleet.core.node import CommandResult, Node, Outcome
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import script
 from pvefleet.engine import guard
 from pvefleet.engine.guard import Guard
@@ -64,8 +65,8 @@ def take(lease: Lease, nodes: Sequence[Node], on_nodes: OnNodes, *, quorate: Seq
             for node, outcome in zip(some, on_nodes(ask, some, WAIT + 2 * _SECONDS), strict=True):
                 calm = min(calm, _calm(lease, node, outcome))
         if not holders:
-            none = "no node has quorum, so only the leases on the nodes keep other changes out, and no lock in /etc/pve"
-            return Taken((none,), calm)
+            note = "no node is quorate, so this run took no lock in /etc/pve; only per-node leases block other changes"
+            return Taken((note,), calm)
         if not both:
             _take_cluster_lock(lease, holders[0])
     except BaseException:
@@ -79,14 +80,16 @@ def _calm(lease: Lease, node: Node, outcome: Outcome[CommandResult]) -> float:
     result = outcome.value
     if result is None:
         error = outcome.error
-        why = error.message if error else f"{node.name} did not answer in time"
-        raise NodeUnfit(node.name, f"no lease on {node.name}: {why}", hint=error.hint if error else "")
+        why = error.message if error else f"{node.name} did not respond in time"
+        raise NodeUnfit(
+            node.name, f"cannot acquire the run lease on {node.name}: {why}", hint=error.hint if error else ""
+        )
     if result.exit == Guard.HELD:
         run, _epoch, owner, cluster = [*result.text.rstrip("\n").split("\t"), "", "", ""][:4]
         whose = judge(read_fingerprint(cluster), {node.name: lease.cluster}, [node.name])
         raise _brought(node, run, owner, whose) if whose.whose is Whose.ANOTHER else _held(node, run, owner)
     if result.exit != Guard.OK:
-        raise NodeUnfit(node.name, f"no lease on {node.name}: {_said(result)}")
+        raise NodeUnfit(node.name, f"cannot acquire the run lease on {node.name}: {_said(result)}")
     return guard.calm(result.text)
 
 
@@ -94,28 +97,30 @@ def _take_cluster_lock(lease: Lease, node: Node) -> None:
     try:
         result = script(node, guard.TAKE_CLUSTER_LOCK, *lease.arguments(), timeout=WAIT + 2 * _SECONDS)
     except NodeError as error:
-        why = f"no lock in /etc/pve through {node.name}: {error.message}"
+        why = f"cannot acquire the cluster-wide lock in /etc/pve on {node.name}: {error.message}"
         raise NodeUnfit(node.name, why, hint=error.hint) from error
     if result.exit == Guard.HELD:
         raise _held(node, result.text.strip(), "")
     if result.exit != Guard.OK:
-        raise NodeUnfit(node.name, f"no lock in /etc/pve through {node.name}: {_said(result)}")
+        raise NodeUnfit(node.name, f"cannot acquire the cluster-wide lock in /etc/pve on {node.name}: {_said(result)}")
 
 
 def _held(node: Node, run: str, owner: str) -> NotNow:
+    if not run:
+        return NotNow(f"another change is locking the cluster right now (reported by {node.name})", hint="try again")
     return NotNow(
-        f"another change holds the cluster: run {run}{f' of {owner}' if owner else ''} (seen on {node.name})",
-        hint=f"look at it with fab run.show {run}; go on with run.resume, take it back with run.undo, "
-        "or put back what it left with run.clean",
+        f"another change has locked the cluster: run {run}{f' of {owner}' if owner else ''} (reported by {node.name})",
+        hint="wait for that run, or end it with run.resume, run.undo or run.clean. "
+        f"Show its state: {PROGRAM} run.show {run}",
     )
 
 
 def _brought(node: Node, run: str, owner: str, whose: Judgement) -> NodeUnfit:
     return NodeUnfit(
         node.name,
-        f"{node.name} holds the lease of run {run}{f' of {owner}' if owner else ''}, which is not this cluster's: "
+        f"{node.name} holds the lease of run {run}{f' of {owner}' if owner else ''}, which belongs to another cluster: "
         f"{whose.why}",
-        hint=f"fab run.clean --run {run} gives the lease up, and changes nothing else",
+        hint=f"release the lease (this changes nothing else): {PROGRAM} run.clean --run {run}",
     )
 
 

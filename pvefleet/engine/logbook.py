@@ -28,7 +28,7 @@ umask 077
 dir={BASE}/runs/$1 epoch=$2
 mkdir -p "$dir" || exit {Guard.DISK}
 newest=$(sed -n 's/^{{"epoch":\\([0-9]*\\),.*/\\1/p' "$dir/journal" 2>/dev/null | sort -n | tail -n 1)
-[ "${{newest:-0}}" -le "$epoch" ] || {{ echo "attempt $newest at this run has taken over"; exit {Guard.STALE}; }}
+[ "${{newest:-0}}" -le "$epoch" ] || {{ echo "attempt $newest has taken over this run"; exit {Guard.STALE}; }}
 [ "${{newest:-0}}" = "$epoch" ] || rm -f "$dir/pause"
 [ -z "$header" ] || {{ printf '%s\\n' "$header" >"$dir/header.new" && mv -T "$dir/header.new" "$dir/header"; }} ||
   exit {Guard.DISK}
@@ -47,10 +47,10 @@ mkdir -p -m 700 "${{kept%/*}}" || exit {Guard.DISK}
 lock={BASE}/lock
 (umask 077; : >>"$lock") 2>/dev/null || lock=${{kept%/*}}/lock
 exec 9>>"$lock"
-flock -w {WAIT} 9 || {{ echo "a command still acts on this node"; exit {Guard.BUSY}; }}
+flock -w {WAIT} 9 || {{ echo "another pvefleet command is still running on this node"; exit {Guard.BUSY}; }}
 if [ -s {BASE}/lease ]; then
   read -r run _ <{BASE}/lease
-  echo "another change holds the cluster: fab run.show $run"
+  echo "another change has locked the cluster: run $run"
   exit {Guard.HELD}
 fi
 [ "$(cat "$kept.exit" 2>/dev/null)" = 0 ] ||
@@ -97,8 +97,8 @@ class Logbook:
         except OSError as error:
             if not self._held:
                 raise Refused(
-                    f"no node keeps the journal, and {self.site.folder} cannot: {error.strerror or error}",
-                    hint="name another folder: PVEFLEET_STATE=FOLDER",
+                    f"cannot write the run journal on any node or to {self.site.folder}: {error.strerror or error}",
+                    hint="set PVEFLEET_STATE to a writable directory",
                 ) from error
         return entry
 
@@ -137,7 +137,7 @@ class Logbook:
         self.silent.discard(node)
         status, *said = result.text.splitlines() or [""]
         if result.exit in (Guard.BUSY, Guard.HELD, Guard.DISK):
-            raise Refused(f"{node}: {status or '/run takes no writes'}")
+            raise Refused(f"{node}: {status or 'cannot write to /run'}")
         if not status.isdecimal():
-            raise NodeError(node, f"{node} does not say how the command has ended")
+            raise NodeError(node, f"{node} did not report the exit status of the command")
         return int(status), said

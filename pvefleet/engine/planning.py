@@ -13,6 +13,7 @@ from pvefleet.cluster.unread_sources import plan_findings
 from pvefleet.cluster.verdict import Verdict, first_unmet
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine.acceptance import Accept, require_fit, weigh
 from pvefleet.engine.observations import Looks
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step
@@ -57,7 +58,9 @@ def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, 
     except (Refused, UsageError) as error:
         # An error such as "no such guest" proves nothing while the list of guests is unread.
         if blocking := next((finding for finding in unread(()) if finding.code in _UNREAD), None):
-            raise Refused(f"refused, nothing was changed: {blocking.message}", hint="fab cluster.check") from error
+            raise Refused(
+                f"refused, no changes were made: {blocking.message}", hint=f"{PROGRAM} cluster.check"
+            ) from error
         raise
     found = tuple(unread(own))
     blocking_findings = [finding for finding in found if finding.code in _UNREAD]
@@ -87,7 +90,7 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         procedure = replace(procedure, accepted=keys)  # type: ignore[type-var]
     premise: Any = None
     lanes: tuple[Lane, ...] = ()
-    idle, way_out = procedure.idle, f"fab explain {refusals[0].partition(':')[0]}" if refusals else ""
+    idle, way_out = procedure.idle, f"{PROGRAM} explain {refusals[0].partition(':')[0]}" if refusals else ""
     try:
         premise = procedure.premise(facts)
         lanes = tuple(procedure.lanes(premise))

@@ -13,6 +13,7 @@ from pvefleet.cluster.verdict import Check
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 
@@ -214,7 +215,7 @@ class Procedure(ABC, Generic[P]):
     single: ClassVar[frozenset[str]] = frozenset()
     """Codes of findings that keep single guests from it, and never the others."""
 
-    status_command: ClassVar[str] = "fab cluster.status"
+    status_command: ClassVar[str] = f"{PROGRAM} cluster.status"
     """What shows how things stand that it changes: it comes next where it was refused, or has failed."""
 
     told_once: ClassVar[frozenset[str]] = frozenset()

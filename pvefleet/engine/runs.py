@@ -13,6 +13,7 @@ from pvefleet.cluster.run import CLOSED, RunEvent, RunReport, RunState
 from pvefleet.core.errors import Interrupted, NodeError, NotNow, Refused, Superseded
 from pvefleet.core.fingerprint import Whose, judge
 from pvefleet.core.node import CommandResult, Node
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import script
 from pvefleet.engine import backups, copies, guard, lease
 from pvefleet.engine.acceptance import Accept
@@ -26,17 +27,15 @@ from pvefleet.engine.lease import Lease
 from pvefleet.engine.observations import Looks
 from pvefleet.engine.planning import Planned, plan_calmly
 from pvefleet.engine.procedure import Lane, Procedure, Step
-from pvefleet.engine.shown import leaves_nothing, left_behind, premise_of, report_of
+from pvefleet.engine.shown import first_titles, leaves_nothing, left_behind, premise_of, report_of
 from pvefleet.engine.site import Site
 from pvefleet.facts.cluster_facts import ClusterFacts
 
 _SECONDS = 10.0
 _STATES = {Phase.STUCK: RunState.STUCK, Phase.REFUSED: RunState.STOPPED, Phase.PAUSED: RunState.PAUSED}
 """What a run has come to where lanes stopped so; what is worst comes first."""
-_ATTEMPTS = {RunState.UNDONE: "take back: ", RunState.CLEANED: "clean up after: "}
+_ATTEMPTS = {RunState.UNDONE: "undo: ", RunState.CLEANED: "abort: "}
 """What is done with a run that does not go on, before its summary."""
-_TOLD = 5
-"""So many steps are named that nothing takes back."""
 
 
 def start(planned: Planned, site: Site, run: str, *, confirmed: str = "", looks: Looks | None = None) -> RunReport:
@@ -59,7 +58,7 @@ def start(planned: Planned, site: Site, run: str, *, confirmed: str = "", looks:
             raise NotNow(f"the cluster has changed since the plan was shown: {again.report.reasons[0]}")
         if again.premise != planned.premise:
             raise NotNow(
-                "the cluster has changed since the plan was shown", hint="look at the new plan and start again"
+                "the cluster has changed since the plan was shown", hint="run the command again and review the new plan"
             )
         if procedure.keeps_backup:
             backups.keep(procedure, site, mine, holders)
@@ -91,8 +90,7 @@ def undo(known: KnownRun, procedure: Procedure[Any], site: Site, epoch: int, hol
     stays = [title for one in lanes for title in _for_good(one, past)]
     if not stays:
         return report
-    more = f" and {len(stays) - _TOLD} more" if len(stays) > _TOLD else ""
-    return replace(report, notes=(*report.notes, f"cannot be taken back: {'; '.join(stays[:_TOLD])}{more}"))
+    return replace(report, notes=(*report.notes, f"these steps cannot be undone: {first_titles(stays)}"))
 
 
 def clean(known: KnownRun, procedure: Procedure[Any], site: Site, epoch: int, holders: Sequence[Node]) -> RunReport:
@@ -139,11 +137,11 @@ def _begin(conductor: Conductor) -> None:
         copies.keep(site.folder, header.id, [first])
     except OSError as error:
         raise Refused(
-            f"runs cannot be kept in {site.folder}: {error.strerror or error}",
-            hint="name another folder: PVEFLEET_STATE=FOLDER",
+            f"cannot write the run journal to {site.folder}: {error.strerror or error}",
+            hint="set PVEFLEET_STATE to a writable directory",
         ) from error
     text = guard.begin(header.line, first.line)
-    summary = f"run {header.id}: {header.procedure} on {header.cluster} begun by {header.owner}"
+    summary = f"run {header.id}: {header.procedure} on {header.cluster} started by {header.owner}"
 
     def write(node: Node) -> CommandResult:
         return script(node, text, *mine.arguments(), summary, timeout=_SECONDS)
@@ -151,8 +149,8 @@ def _begin(conductor: Conductor) -> None:
     for outcome in site.on_nodes(write, holders, _SECONDS):
         unasked, result = outcome.error, outcome.value
         if result is None or result.exit != Guard.OK:
-            why = unasked.message if unasked else result.text.strip() if result else "no answer"
-            raise Refused(f"no journal on {outcome.node}: {why}", hint="nothing was changed")
+            why = unasked.message if unasked else result.text.strip() if result else "no response"
+            raise Refused(f"cannot write the run journal on {outcome.node}: {why}", hint="no changes were made")
 
 
 def _take_over(
@@ -171,7 +169,7 @@ def _take_over(
     header = known.header
     whose = judge(header.fingerprint, {node.name: node.fingerprint for node in facts.seen}, header.nodes)
     if whose.whose is Whose.ANOTHER:
-        raise Refused(f"run {header.id} is not this cluster's: {whose.why}")
+        raise Refused(f"run {header.id} belongs to another cluster: {whose.why}")
     claimed = header if header.fingerprint.known else replace(header, fingerprint=facts.fingerprint)
     mine = Lease(header.id, epoch, site.owner, claimed.fingerprint)
     notes = lease.take(mine, holders, site.on_nodes, quorate=_quorate(facts)).notes
@@ -223,9 +221,11 @@ def _perform(
             kept = conductor.note(now, why, summary=summary, over=now in CLOSED, switched_off=off)
     except KeyboardInterrupt as error:
         raise _interrupted(conductor, past, lanes, goal) from error
-    more = [*notes, *(f"{name} still holds the lease: fab run.clean --run {run}" for name in kept if name not in off)]
+    more = [*notes, *(_lease_not_released(name, run) for name in kept if name not in off)]
     more += [backups.note(run)] if procedure.keeps_backup else []
-    more += [f"the journal on {name} is not complete" for name in sorted(conductor.silent.difference(off))]
+    more += [
+        f"the copy of the run journal on {name} is incomplete" for name in sorted(conductor.silent.difference(off))
+    ]
     if now is RunState.DONE:
         more += procedure.measured(premise_of(header, procedure), site.observe)
     # What is taken back is told by the steps that the run was begun with.
@@ -233,6 +233,10 @@ def _perform(
     report = report_of(header, (*past, *conductor.entries), shown, procedure, notes=tuple(more))
     site.tell(RunEvent("ended", run, site.time.timestamp(), title=header.procedure, phase=now))
     return report
+
+
+def _lease_not_released(nodes: str, run: str) -> str:
+    return f"the lease of this run is still held on {nodes}; release it: {PROGRAM} run.clean --run {run}"
 
 
 def _outcome(
@@ -259,16 +263,16 @@ def _interrupted(conductor: Conductor, past: Sequence[Entry], lanes: Sequence[La
     if goal is RunState.DONE and (begun or not acted) and leaves_nothing(entries, lanes):
         with contextlib.suppress(NodeError, Superseded, OSError, KeyboardInterrupt):
             kept = conductor.note(RunState.PARTLY if acted else RunState.REFUSED, "interrupted", over=True)
-            what = "what was running goes on" if acted else "nothing was changed"
-            hint = f"{', '.join(kept)} still holds the lease: fab run.clean --run {run}" if kept else ""
-            return Interrupted(f"interrupted: run {run} is over; {what}", hint=hint)
-    rest = "and what waits on its node for its turn may begin"
+            what = "commands already started on the nodes keep running" if acted else "no changes were made"
+            hint = _lease_not_released(", ".join(kept), run) if kept else ""
+            return Interrupted(f"interrupted: run {run} is closed; {what}", hint=hint)
+    rest = "and queued commands may still start"
     with contextlib.suppress(NodeError, Superseded, OSError, KeyboardInterrupt):
         conductor.note(RunState.PAUSED, "interrupted", pauses=True)
-        rest = rest if conductor.silent else "nothing else begins"
+        rest = rest if conductor.silent else "and no further step starts"
     return Interrupted(
-        f"interrupted: run {run} is open; what was running goes on, {rest}",
-        hint=f"go on with fab run.resume {run}, or take it back with fab run.undo {run}",
+        f"interrupted: run {run} is paused; commands already started on the nodes keep running, {rest}",
+        hint=f"undo the run with run.undo, or resume it: {PROGRAM} run.resume {run}",
     )
 
 

@@ -71,7 +71,7 @@ class Settling:
                 self._took = self._how_long(began, now)
             if now - self.held_since >= self.hold:
                 return Verdict(True, self._took)
-            self.why = f"all is well, and has to stay so for {ceil(self.hold - (now - self.held_since))} s more"
+            self.why = f"checks pass; confirming stability for another {ceil(self.hold - (now - self.held_since))} s"
         elif verdict.final and (lost or not (self.twice or verdict.twice)):
             return verdict
         else:
@@ -79,13 +79,13 @@ class Settling:
         # What is well but does not stay so gets as long again as it has to be held, and no longer.
         end = self.start + self.within + (0.0 if self.held_since is None else 2 * self.hold)
         if now >= end and self._looks >= _LOOKS:
-            return verdict if not verdict.met else unmet("all was well, and did not stay so")
+            return verdict if not verdict.met else unmet("the checks passed, but the state did not stay stable")
         return None
 
     def _how_long(self, began: float, now: float) -> str:
         if began - self.start >= _SHORTEST:
             return f"after {_exact(began - self.start)}"
-        return f"after {_exact(now - self.start)} at most" if self.step.timed else ""
+        return f"within {_exact(now - self.start)}" if self.step.timed else ""
 
     def may_end(self, now: float) -> bool:
         """May a look that begins now be the last one? That is thought of the first, and of one at the end of a hold."""

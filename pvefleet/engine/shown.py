@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from datetime import datetime
 from typing import Any
 
 from pvefleet.cluster.run import CLOSED, GuestMove, RunReport, RunState, RunStep, says
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine.codec import decode
 from pvefleet.engine.drive import History, Phase
 from pvefleet.engine.journal import Entry, Header, history, state
 from pvefleet.engine.procedure import Lane, Procedure, Step
 
+_TITLES_SHOWN = 5
 WAITING = "waiting"
 """The phase of a step that nothing has happened to yet."""
 
@@ -73,7 +76,9 @@ def report_of(
     last = _last_words(entries)
     known = {step.id for lane in lanes for step in lane.steps}
     undoing = {step.undo.id: step.undo.title for lane in lanes for step in lane.steps if step.undo}
-    steps = [_step(step.id, step.title, last.get(step.id)) for step in told_steps(lanes, entries)]
+    steps = [
+        _step(step.id, step.title, last.get(step.id), check_only=not step.act) for step in told_steps(lanes, entries)
+    ]
     steps += [_step(name, undoing.get(name, name), entry) for name, entry in last.items() if name not in known]
     now = state(entries)
     guests: tuple[GuestMove, ...] = ()
@@ -89,13 +94,13 @@ def report_of(
     elif now is RunState.UNDONE:
         ways, next_command = procedure.after_undo, ""
     elif now is RunState.CLEANED:
-        ways, next_command = recovery_notes, recovery_command
+        ways, next_command = (*_kept_by_abort(past, lanes), *recovery_notes), recovery_command
     elif now is RunState.PARTLY:
         follow_up = procedure.told(premise) if past.acted and all_commands_succeeded(past, lanes) else ()
         ways, next_command = (*follow_up, *recovery_notes, *instead), recovery_command or next_command
     elif now not in CLOSED:
         ways = (*recovery_notes, *instead, *_ways(header.id, left=bool(left)))
-        next_command = next_command if stuck else f"fab run.resume {header.id}"
+        next_command = next_command if stuck else f"{PROGRAM} run.resume {header.id}"
     if next_command and not any(says(way, next_command) for way in ways):
         ways = (*ways, next_command)
     return RunReport(
@@ -113,7 +118,39 @@ def report_of(
         guests=guests,
         summary=procedure.summary_of(premise),
         next_command=next_command,
+        seconds=_seconds(entries),
     )
+
+
+def _seconds(entries: Sequence[Entry]) -> int | None:
+    """Return the total duration of all attempts at a run. Each attempt was timed by a single clock."""
+    times: dict[int, list[datetime]] = {}
+    try:
+        for entry in entries:
+            times.setdefault(entry.epoch, []).append(datetime.fromisoformat(entry.at))
+        return (
+            round(sum((max(attempt) - min(attempt)).total_seconds() for attempt in times.values())) if times else None
+        )
+    except (ValueError, TypeError):
+        return None
+
+
+def _kept_by_abort(past: History, lanes: Sequence[Lane]) -> tuple[str, ...]:
+    """Return a line each for the completed and the incomplete changes that aborting a run leaves in place."""
+    steps = [step for lane in lanes for step in lane.steps if step.act and step.id in past.acted]
+    reverting = {step.until for step in steps}
+    kept = [step for step in steps if not (step.until or step.standing or step.mends or step.id in reverting)]
+    groups = {
+        "completed and not reverted": [step.title for step in kept if step.id in past.ended],
+        "started and possibly incomplete": [step.title for step in kept if step.id not in past.ended],
+    }
+    return tuple(f"{label}: {first_titles(titles)}" for label, titles in groups.items() if titles)
+
+
+def first_titles(titles: Sequence[str]) -> str:
+    """Return the first few step titles, and how many more there are."""
+    more = f" and {len(titles) - _TITLES_SHOWN} more" if len(titles) > _TITLES_SHOWN else ""
+    return f"{'; '.join(titles[:_TITLES_SHOWN])}{more}"
 
 
 def premise_of(header: Header, procedure: Procedure[Any]) -> Any:
@@ -126,17 +163,17 @@ def _last_words(entries: Sequence[Entry]) -> dict[str, Entry]:
     return {entry.step: entry for entry in entries if entry.step and entry.phase != Phase.RESULT}
 
 
-def _step(name: str, title: str, entry: Entry | None) -> RunStep:
+def _step(name: str, title: str, entry: Entry | None, *, check_only: bool = False) -> RunStep:
     if entry is None:
-        return RunStep(name, title, WAITING, "", "")
-    return RunStep(name, title, entry.phase, entry.why, entry.at)
+        return RunStep(name, title, WAITING, "", "", check_only=check_only)
+    return RunStep(name, title, entry.phase, entry.why, entry.at, check_only=check_only)
 
 
 def _ways(run: str, *, left: bool) -> tuple[str, ...]:
     """Return what can be done with a run that is open."""
-    what = "put that back, and keep the rest" if left else "give it up, and keep what was done"
+    what = "abort the run and revert its temporary settings" if left else "abort the run and keep its changes"
     return (
-        f"{what}: fab run.clean --run {run}",
-        f"take back what was done: fab run.undo {run}",
-        f"go on: fab run.resume {run}",
+        f"{what}: {PROGRAM} run.clean --run {run}",
+        f"undo the run: {PROGRAM} run.undo {run}",
+        f"resume the run: {PROGRAM} run.resume {run}",
     )

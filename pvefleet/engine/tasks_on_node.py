@@ -83,8 +83,8 @@ def main(*steps: Step) -> None:
                 out.write(f"{why[step]}\nexit {REFUSED}\n@{nonce} {step.number} yes\n")
                 continue
             for task in step.tasks:
-                reason = failed.get(task.name, "it ended at once")
-                out.write(f"{task.name} could not be begun: {reason}\nexit {FAILED}\n" if reason else "exit 0\n")
+                reason = failed.get(task.name, "the process exited immediately")
+                out.write(f"{task.name} could not be started: {reason}\nexit {FAILED}\n" if reason else "exit 0\n")
             out.write(f"@{nonce} {step.number} \n")
             os.write(1, f"{step.result}\n".encode())
 
@@ -104,8 +104,8 @@ def answer(text: str) -> str | None:
 
 def _why_not(task: Task, before: dict[str, str | None]) -> str:
     if before[task.unless] is None:
-        return f"{task.name}: what it depends on did not answer"
-    return f"{task.name} still runs" if _runs(task.folder) else ""
+        return f"{task.name}: the pre-check command did not respond"
+    return f"{task.name} is still running" if _runs(task.folder) else ""
 
 
 def _runs(folder: str) -> bool:
@@ -127,7 +127,7 @@ def _since(stat: str) -> str:
 
 
 def _begin(tasks: Sequence[Task], before: dict[str, str | None], run: str) -> dict[str, str]:
-    """Begin tasks, and return for each of them why it could not be begun, or an empty text."""
+    """Begin tasks, and return for each of them why it could not be started, or an empty text."""
     lease = _read(f"{BASE}/lease")
 
     def may_act() -> bool:
@@ -223,9 +223,9 @@ def _why_not_now(task: Task, before: str | None, runs: Sequence[Run], bell: int)
     for _ in range(_QUESTIONS):
         now = answer(task.unless)
         if now is not None:
-            return "" if now == before else now or "it is not as it was when this was asked for"
+            return "" if now == before else now or "the state has changed since the command was queued"
         _wait(runs, bell, _UNTOLD)
-    return "what it depends on did not answer"
+    return "the pre-check command did not respond"
 
 
 def _wait(runs: Sequence[Run], bell: int, most: float | None = None) -> None:

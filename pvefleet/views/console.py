@@ -136,21 +136,21 @@ def table(*headings: str) -> Table:
     return made
 
 
-def print_command(command: str, console: Console, *, lead: str = "  ") -> None:
+def print_command(command: str, console: Console, *, lead: str = "  ", style: str = "hint") -> None:
     """Print a command line without inserting line breaks, so that it can be pasted however long it is."""
-    console.print(Text.assemble((lead, "hint"), command), soft_wrap=True)
+    console.print(Text.assemble((lead, style), command), soft_wrap=True)
 
 
-def print_advice(lead: str, text: str, console: Console, *, own_line: bool = False) -> None:
+def print_advice(lead: str, text: str, console: Console, *, style: str = "hint", own_line: bool = False) -> None:
     """Print a text that may end in a command. The command gets its own line if asked to, or if both do not fit."""
     introduction, command = split_command(text)
     if command and (not introduction or (not own_line and len(lead) + len(text) <= console.width)):
-        print_command(text, console, lead=lead)
+        print_command(text, console, lead=lead, style=style)
         return
     if console.is_terminal:
-        print_led(lead, "hint", Text(introduction), console)
+        print_led(lead, style, Text(introduction), console)
     else:
-        console.print(Text.assemble((lead, "hint"), introduction), soft_wrap=True)
+        console.print(Text.assemble((lead, style), introduction), soft_wrap=True)
     if command:
         print_command(command, console, lead=" " * len(lead))
 

@@ -33,7 +33,7 @@ def print_link_matrix(links: Sequence[LinkRow], names: Sequence[str], console: C
         matrix.add_row(Text(source), *row)
     print_table(matrix, console)
     signs = " ".join(str(number) for number in numbers)
-    console.print(Text(f"row sees column: {signs} = that link is connected, x = down, ? = not seen", "unseen"))
+    console.print(Text(f"from row to column: {signs} = link connected, x = down, ? = unknown", "unseen"))
 
 
 def _cell(cells: dict[tuple[str, str, int], LinkState], source: str, target: str, numbers: Sequence[int]) -> Text:

@@ -8,7 +8,7 @@ import signal
 import sys
 import termios
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 
 from pvefleet.views.outlet import Outlet
@@ -37,13 +37,17 @@ def live_line(text: Text, clock: Callable[[], float]) -> Iterator[None]:
     if there is None or not there.isatty():
         yield
         return
-    line = _Line(there.fileno(), text, clock)
-    there.before_write = line.give_way
+    # Wizards and runbooks print to standard output while the line is shown, and that is usually the same terminal.
+    outlets = [outlet for outlet in (there, _outlet_of(sys.stdout)) if outlet is not None and outlet.isatty()]
+    line = _Line(there.fileno(), text, clock, outlets)
+    for outlet in outlets:
+        outlet.before_write = line.give_way
     threading.Thread(target=line.keep, name="live-line", daemon=True).start()
     try:
         yield
     finally:
-        there.before_write = lambda _: None
+        for outlet in outlets:
+            outlet.before_write = lambda _: None
         line.end()
 
 
@@ -61,15 +65,20 @@ def given_away() -> None:
 
 
 def _standard_error() -> Outlet | None:
-    raw = getattr(getattr(sys.stderr, "buffer", None), "raw", None)
+    return _outlet_of(sys.stderr)
+
+
+def _outlet_of(stream: object) -> Outlet | None:
+    raw = getattr(getattr(stream, "buffer", None), "raw", None)
     return raw if isinstance(raw, Outlet) else None
 
 
 class _Line:
     """The line, and whether there is room for it."""
 
-    def __init__(self, terminal: int, text: Text, clock: Callable[[], float]) -> None:
+    def __init__(self, terminal: int, text: Text, clock: Callable[[], float], outlets: Sequence[Outlet]) -> None:
         self._terminal = terminal
+        self._outlets = outlets
         self._text = text
         self._clock = clock
         self._since = clock()
@@ -105,6 +114,8 @@ class _Line:
 
     def _draw(self) -> None:
         with self._lock:
+            if any(outlet.writing for outlet in self._outlets):
+                return
             if self._over.is_set() or not self._free or not termios.tcgetattr(self._terminal)[3] & termios.ECHO:
                 # What is typed is not shown: another program asks for a secret, such as the agent that holds the key.
                 return

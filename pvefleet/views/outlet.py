@@ -35,6 +35,8 @@ class Outlet(io.FileIO):
         self._running = False
         self.before_write: Callable[[bytes | bytearray | memoryview], None] = lambda _: None
         """Handed all that is written, before it is: whoever shows something there for a moment takes it away."""
+        self.writing = False
+        """Set from the call of :attr:`before_write` until the data is written: nothing may be drawn in between."""
 
     def write(self, data: bytes | bytearray | memoryview, /) -> int:  # type: ignore[override]
         """Write it, or keep it for later where a run must not wait.
@@ -42,7 +44,14 @@ class Outlet(io.FileIO):
         Raises:
             OSError: it is the result, and no run is under way.
         """
-        self.before_write(data)
+        self.writing = True
+        try:
+            self.before_write(data)
+            return self._write(data)
+        finally:
+            self.writing = False
+
+    def _write(self, data: bytes | bytearray | memoryview) -> int:
         if self._result or len(self._left) < _MOST_ASIDE:
             self._left += data
         try:

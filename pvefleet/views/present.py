@@ -190,6 +190,6 @@ def _write(parts: Iterable[str], out: TextIO) -> bool:
         # What is still buffered cannot be written either: Python must not find it at exit, and complain.
         os.dup2(os.open(os.devnull, os.O_WRONLY), out.fileno())
         if not isinstance(error, BrokenPipeError):
-            raise Undelivered(f"the result could not be written: {error.strerror}") from error
+            raise Undelivered(f"cannot write the output: {error.strerror}") from error
         return False
     return True

@@ -26,8 +26,9 @@ from pvefleet.views.words import age
 Tell = Callable[[RunEvent], None]
 _SPINNER = 2
 """Columns in front of the live line."""
-_TITLE = 30
-"""Columns of it that a step's title keeps."""
+_BETWEEN_STEPS = Text("checking the cluster", "unseen")
+LONG_STEP = 10.0
+"""Seconds after which a running step gets a start line, if the output is not a terminal."""
 _OVER = WELL | FAILED
 _PARTS = 10
 """Where there is no terminal, a line tells of each tenth that is done."""
@@ -73,38 +74,56 @@ def _unhindered() -> AbstractContextManager[None]:
 
 
 class _Plain:
-    """One line per thing that happens; what is waited for is said once, not at every look."""
+    """One line for the result of each step, and a start line for a step that is still running after some time."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
-        self._said: dict[str, str] = {}
+        self._running: dict[str, RunEvent] = {}
+        self._timers: dict[str, threading.Timer] = {}
         self._lock = threading.Lock()
 
     def __call__(self, event: RunEvent) -> None:
         with self._lock:
             if event.event == "begun":
                 _print_begun(event, self._console)
-            elif event.event == "step":
-                self._said.pop(event.step, None)
+            elif event.event == "step" and event.phase != "intent":
+                self._forget(event.step)
                 _print_step(event, self._console)
-            elif event.event == "waiting" and self._said.get(event.step) != _gist(event.why):
-                self._said[event.step] = _gist(event.why)
-                # A task's last words may be a command as long as a page.
-                line = Text(f"{_place(event)} waiting: {event.why}")
+            elif event.event in ("step", "waiting"):
+                self._running[event.step] = event
+                if event.step not in self._timers:
+                    timer = self._timers[event.step] = threading.Timer(LONG_STEP, self._announce, (event.step,))
+                    timer.daemon = True
+                    timer.start()
+
+    def _announce(self, step: str) -> None:
+        with self._lock, _unhindered():
+            if event := self._running.get(step):
+                # A task's last output may be a command as long as a page.
+                line = Text(f"{_place(event)} running: {event.title}{f': {event.why}' if event.why else ''}")
                 line.truncate(self._console.width, overflow="ellipsis")
                 self._console.print(line)
 
+    def _forget(self, step: str) -> None:
+        self._running.pop(step, None)
+        if timer := self._timers.pop(step, None):
+            timer.cancel()
+
     def stop(self) -> None:
-        """Nothing is shown of the present moment."""
+        """Announce no more steps."""
+        with self._lock:
+            for step in list(self._timers):
+                self._forget(step)
 
 
 class _Live:
-    """A line that is always about now, and above it one line per step that has ended."""
+    """A spinner for the running step, which is replaced by the step's result."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
-        self._status = Status("", console=console, spinner="dots")
-        self._running = False
+        self._status = Status(_BETWEEN_STEPS, console=console, spinner="dots")
+        self._shown = False
+        self._running: dict[str, RunEvent] = {}
         self._lock = threading.Lock()
 
     def __call__(self, event: RunEvent) -> None:
@@ -112,18 +131,26 @@ class _Live:
             if event.event == "begun":
                 _print_begun(event, self._console)
                 self._status.start()
-                self._running = True
+                self._shown = True
             elif event.event == "step" and event.phase != "intent":
+                self._running.pop(event.step, None)
+                self._redraw()
                 _print_step(event, self._console)
             elif event.event in ("step", "waiting"):
-                self._status.update(_now(event, self._console.width - _SPINNER))
+                self._running[event.step] = event
+                self._redraw()
             elif event.event == "ended":
                 self.stop()
 
+    def _redraw(self) -> None:
+        oldest = next(iter(self._running.values()), None)
+        width = self._console.width - _SPINNER
+        self._status.update(_live_text(oldest, len(self._running) - 1, width) if oldest else _BETWEEN_STEPS)
+
     def stop(self) -> None:
         """Take the live line away."""
-        if self._running:
-            self._running = False
+        if self._shown:
+            self._shown = False
             self._status.stop()
 
 
@@ -172,7 +199,7 @@ class Bar:
             self._working.discard(event.step)
             self._outcomes[event.phase] += 1
             if event.phase not in WELL:
-                self._console.print(_told(event))
+                self._console.print(_result(event))
         over = self._before + self._outcomes.total()
         failed = sum(self._outcomes[phase] for phase in FAILED)
         left = self._left(over)
@@ -194,20 +221,29 @@ class Bar:
 
 
 def _print_begun(event: RunEvent, console: Console) -> None:
-    steps = f", {event.count} steps" if event.count > MANY else ""
-    print_led("", "", Text(f"run {event.run} begun: {event.summary or event.title}{steps}"), console)
+    steps = f" ({event.count} steps)" if event.count > MANY else ""
+    console.print(Text(f"run {event.run} started{steps}"))
 
 
-def _now(event: RunEvent, room: int) -> Text:
-    """Return a step and what is waited for on one line: a second one would stay behind whenever it is drawn anew."""
-    limit = f" (at most {duration(event.left)} more)" if event.left is not None else ""
-    why = Text(f": {event.why or 'running'}{limit}", "unseen")
-    what = Text(f"{_place(event)} {event.title}")
-    # What is waited for is the news: the title gives way first.
-    what.truncate(max(room - why.cell_len, _TITLE), overflow="ellipsis")
-    what.append_text(why)
-    what.truncate(room, overflow="ellipsis")
-    return what
+def _live_text(event: RunEvent, others: int, width: int) -> Text:
+    """Return the running step. What it waits for goes below the title if both do not fit in *width* columns.
+
+    No line is longer than *width*, because a line that the terminal wraps is not erased at the next redraw.
+    """
+    title = Text(f"{_place(event)} {event.title}")
+    limit = f"timeout in {duration(event.left)}" if event.left is not None else ""
+    aside = ", ".join(filter(None, (limit, f"{others} more running" if others else "")))
+    aside = f" ({aside})" if aside else ""
+    why = f": {event.why}" if event.why else ""
+    if title.cell_len + len(why) + len(aside) <= width:
+        return title + Text(f"{why}{aside}", "unseen")
+    title.truncate(width, overflow="ellipsis")
+    if not (why or aside):
+        return title
+    indent = " " * (_SPINNER + len(_place(event)) + 1)
+    detail = Text(f"{indent}{event.why or 'running'}{aside}", "unseen")
+    detail.truncate(width, overflow="ellipsis")
+    return Text("\n").join((title, detail))
 
 
 def _place(event: RunEvent) -> str:
@@ -215,16 +251,11 @@ def _place(event: RunEvent) -> str:
 
 
 def _print_step(event: RunEvent, console: Console) -> None:
-    print_led(f"{_place(event)} ", "", _told(event), console)
+    print_led(f"{_place(event)} ", "", _result(event), console)
 
 
-def _told(event: RunEvent) -> Text:
-    """Return what has become of a step."""
-    word, style = phase_words(event.phase)
-    why = f"{', ' if event.phase == 'done' else ': '}{event.why}" if event.why else ""
+def _result(event: RunEvent) -> Text:
+    """Return the result of a step. The reason for a failure is left to the summary."""
+    word, style = phase_words(event.phase, check_only=event.check_only)
+    why = f", {event.why}" if event.why and event.phase not in FAILED else ""
     return Text.assemble((word, style), f": {event.title}{why}")
-
-
-def _gist(why: str) -> str:
-    """Return the text without its numbers: seconds that count down are no news."""
-    return "".join(char for char in why if not char.isdigit())

@@ -75,5 +75,5 @@ def read_piped(max_bytes: int) -> str | None:
         return None
     data = sys.stdin.buffer.read(max_bytes + 1)
     if len(data) > max_bytes:
-        raise UsageError(f"the standard input exceeds the limit of {max_bytes // 1_000_000} MB")
+        raise UsageError(f"standard input exceeds the limit of {max_bytes // 1_000_000} MB")
     return data.decode("utf-8-sig", "replace")

@@ -20,23 +20,25 @@ from pvefleet.cluster.run import (
     RunRow,
     RunState,
     RunStep,
+    ShownRun,
     TakenRisk,
     says,
 )
-from pvefleet.core.finding import Finding, Severity
+from pvefleet.core.finding import Severity
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import duration, listed
 from pvefleet.findings.catalogue import singly
-from pvefleet.views.console import print_led
+from pvefleet.views.console import print_advice, print_command, print_led
 from pvefleet.views.findings import print_findings
 from pvefleet.views.rows import Cell, Column, print_rows
 from pvefleet.views.words import age, count
 
 _PHASES = {
-    "waiting": ("not begun", "unseen"),
+    "waiting": ("not started", "unseen"),
     "intent": ("running", "hint"),
     "result": ("running", "hint"),
     "done": ("done", "good"),
-    "already": ("done already", "good"),
+    "already": ("already done", "good"),
     "skipped": ("skipped", "unseen"),
     "paused": ("paused", "warn"),
     "refused": ("refused", "warn"),
@@ -48,6 +50,7 @@ _RANKS = {phase: rank for rank, phase in enumerate(("already", "done", "waiting"
 """The order of results where each item is a matter of its own: what failed stands last, next to the prompt."""
 MANY = 20
 """From more steps on, what has ended well is counted and not listed."""
+_REASONS_SHOWN = 5
 _CLOSED_SHOWN = 15
 """Runs that are over in a list: the newest has to stay on the screen."""
 _STATE_STYLE = {
@@ -60,36 +63,46 @@ _STATE_STYLE = {
 
 
 def print_plan(report: PlanReport, console: Console) -> None:
-    """Print how things stand, the steps with their commands, the findings, and last what comes next."""
-    if report.refusals:
-        print_led("refused: ", "bad", _whose(report), console)
-    elif report.steps:
-        print_led(f"Plan for {report.cluster}: ", "title", _standing(report), console)
+    """Print the summary, the guests, the steps with their commands, the findings, and last the impact or refusal."""
+    if report.steps or report.refusals:
+        summary = Text(_aim(report)) if report.refusals else _standing(report)
+        print_led(f"Plan for {report.cluster}: ", "title", summary, console)
     if report.guests:
         print_moves(report.guests, console)
     many = len(report.steps) > MANY
     for number, step in enumerate(report.steps, 1):
-        at_most = "" if many else f"  (at most {duration(step.within)})"
-        print_led(f"{number:>4}. ", "title", Text.assemble(step.title, (at_most, "unseen")), console)
+        timeout = "" if many else f"  (timeout {duration(step.within)})"
+        print_led(f"{number:>4}. ", "title", Text.assemble(step.title, (timeout, "unseen")), console)
         # Of many steps the first one's commands stand for all.
         for nodes, command in _together(step.commands) if not many or number == 1 else ():
             print_led("      ", "", Text(f"{', '.join(nodes)}: {command}", "unseen"), console)
     for line in report.diff:
         console.print(Text(f"      {line}", {"+": "good", "-": "bad"}.get(line[:1], "unseen")))
     _print_risks(report.accepted, console)
-    # What stands in the way stands last.
-    refusing = report.refusing
-    print_findings((*(one for one in report.findings if one not in refusing), *refusing), console, well="")
+    _print_findings(report, console)
     if report.refusals:
-        _print_refusals(report, console)
+        _print_refusal(report, console)
     elif not report.steps:
-        why = report.idle or "it is so already"
-        console.print(Text.assemble(("Nothing has to be done", "good"), f" on {report.cluster}: {why}."))
+        why = report.idle or "the requested state is already in place"
+        print_led("", "", Text.assemble(("Nothing to do", "good"), f" on {report.cluster}: {why}."), console)
     print_impact(report.impact, console)
     if report.confirmation and report.steps and not report.refusals and report.next_command:
         # Without a next command the prompt follows, and shows the text itself.
-        print_led("confirmation text: ", "hint", Text(report.confirmation), console)
+        print_command(report.confirmation, console, lead="confirmation text: ")
     _print_next(report.next_command, console)
+
+
+def print_refused_plan(report: PlanReport, console: Console) -> None:
+    """Print the guests and findings of a change that is refused. The error message that follows states the refusal."""
+    print_moves(report.guests, console)
+    _print_findings(report, console)
+
+
+def _print_findings(report: PlanReport, console: Console) -> None:
+    """Print the findings, with those that block the plan last."""
+    refusing = report.refusing
+    others = (finding for finding in report.findings if finding not in refusing)
+    print_findings((*others, *refusing), console, well="")
 
 
 def print_impact(lines: Sequence[str], console: Console) -> None:
@@ -113,19 +126,19 @@ def _standing(report: PlanReport) -> Text:
     taken = len(report.accepted)
     parts = [count(taken, "accepted risk")] if taken else []
     parts += [count(warnings - taken, "warning")] if warnings > taken else []
-    against = (" and ".join(parts), "warn") if parts else ("nothing speaks against it", "good")
+    against = (" and ".join(parts), "warn") if parts else ("all pre-checks passed", "good")
     return Text.assemble(f"{_aim(report)}, ", against)
 
 
 def _print_next(command: str, console: Console) -> None:
     """Print what to type now: it is always the last line."""
     if command:
-        print_led("next: ", "hint", Text(command), console)
+        print_advice("next: ", command, console)
 
 
 def _print_risks(risks: Sequence[TakenRisk], console: Console) -> None:
     for risk in risks:
-        print_led("accepted: ", "warn", Text(f"{risk.code} {risk.subject}: {risk.reason}"), console)
+        print_led("accepted risk: ", "warn", Text(f"{risk.code} {risk.subject}: {risk.reason}"), console)
 
 
 def _together(commands: Sequence[str]) -> list[tuple[list[str], str]]:
@@ -140,26 +153,29 @@ def _together(commands: Sequence[str]) -> list[tuple[list[str], str]]:
     return found
 
 
-def _print_refusals(report: PlanReport, console: Console) -> None:
-    """Print what stands in the way, each kind once; where it is only risks, also how they are taken."""
-    kinds: dict[str, list[Finding]] = {}
-    for one in report.refusing:
-        kinds.setdefault(one.code, []).append(one)
-    for code, findings in kinds.items():
-        more = f"; so it is with {listed([one.subject for one in findings[1:]])}" if len(findings) > 1 else ""
-        print_led("refused: ", "bad", Text.assemble(findings[0].message, more, (f"  [{code}]", "unseen")), console)
-    for reason in report.reasons[len(report.refusing) :]:
-        print_led("refused: ", "bad", Text(reason), console)
-    if len(report.refusals) == len(report.refusing) and all(one.acceptable for one in report.refusing):
-        keys = [
-            key for code, those in kinds.items() for key in ([_key(one) for one in those] if singly(code) else [code])
-        ]
-        flags = " ".join(f"--accept {shlex.quote(key)}=REASON" for key in keys)
-        print_led("to take the risk: ", "hint", Text(flags), console)
+def _print_refusal(report: PlanReport, console: Console) -> None:
+    """Print that the plan would be refused. The findings that block it are printed above, and only named here."""
+    print_led("refused: ", "bad", Text(refusal(report)), console)
+    if flags := accept_flags(report):
+        print_command(flags, console, lead="to accept the risk, add: ")
 
 
-def _key(finding: Finding) -> str:
-    return f"{finding.code}:{finding.subject}"
+def refusal(report: PlanReport) -> str:
+    """Return why a plan is refused, for an operator who has just been shown its findings."""
+    codes = list(dict.fromkeys(finding.code for finding in report.refusing))
+    others = report.reasons[len(report.refusing) :]
+    reasons = [f"blocked by {listed(codes)} (see above)"] if codes else []
+    more = [f"and {len(others) - _REASONS_SHOWN} more"] if len(others) > _REASONS_SHOWN else []
+    return "; ".join((*reasons, *others[:_REASONS_SHOWN], *more))
+
+
+def accept_flags(report: PlanReport) -> str:
+    """Return the options with which a refused plan would run; empty unless only acceptable risks block it."""
+    refusing = report.refusing
+    if len(report.refusals) != len(refusing) or not all(finding.acceptable for finding in refusing):
+        return ""
+    keys = (f"{finding.code}:{finding.subject}" if singly(finding.code) else finding.code for finding in refusing)
+    return " ".join(f"--accept {shlex.quote(key)}=REASON" for key in dict.fromkeys(keys))
 
 
 def print_moves(guests: Sequence[GuestMove], console: Console) -> None:
@@ -171,8 +187,8 @@ def print_moves(guests: Sequence[GuestMove], console: Console) -> None:
         Column("GUEST", gives=2),
         Column("FROM", gives=1),
         Column("TO", gives=1),
-        Column("COPY AGE" if copied else "", right=True),
-        *((Column("HOW"),) if emptied else (Column("LOST", right=True), Column("STARTS"))),
+        Column("REPLICA AGE" if copied else "", right=True),
+        *((Column("METHOD"),) if emptied else (Column("DATA LOSS", right=True), Column("START"))),
     ]
     rows: list[list[Cell]] = [
         [
@@ -191,14 +207,16 @@ def print_moves(guests: Sequence[GuestMove], console: Console) -> None:
             console.print(Text(f"{one.guest}: {one.why}", "hint"))
     for one in guests:
         if not (one.target or one.how):
-            console.print(Text.assemble((f"{one.guest} {one.name}".rstrip() + " stays: ", "bad"), one.why))
+            console.print(
+                Text.assemble((f"{one.guest} {one.name}".rstrip() + f" stays on {one.source}: ", "bad"), one.why)
+            )
             for other in one.rejected:
                 console.print(Text(f"      {other}", "unseen"))
 
 
 def _lost(guest: GuestMove) -> Cell:
     if guest.lost is None:
-        return "?", "warn"
+        return "unknown", "warn"
     if guest.lost_at_most:
         return f"{guest.lost} to {guest.lost_at_most} s", "warn"
     if guest.or_more:
@@ -207,40 +225,52 @@ def _lost(guest: GuestMove) -> Cell:
 
 
 def print_run(report: RunReport, console: Console) -> None:
-    """Print what became of a run: every step, then what failed, what is not put back yet, and last what comes next."""
+    """Print the summary of a run: outcome, duration, failures, notes, and last what to do next.
+
+    The steps and the accepted risks were on the screen a moment ago, so only ``run.show`` lists them.
+    """
     print_led(f"{report.state.words}: ", _style(report.state), _whose(report), console)
-    console.print(Text.assemble(("run ", "title"), f"{report.id}  {report.procedure}"))
-    console.print(Text.assemble(("begun by ", "title"), f"{report.owner}, {report.started}"))
-    _print_steps(report, console)
+    took = "" if report.seconds is None else f", duration {duration(report.seconds)}"
+    console.print(Text.assemble(("run ", "title"), f"{report.id}  {report.procedure}{took}"))
+    in_full = isinstance(report, ShownRun)
+    if in_full:
+        console.print(Text.assemble(("started by ", "title"), f"{report.owner} at {report.started}"))
+    if len(report.steps) > MANY:
+        _print_step_counts(report.steps, console)
+    elif in_full:
+        _print_steps(report.steps, console)
     if report.guests:
         print_moves(report.guests, console)
-    _print_risks(report.accepted, console)
+    if in_full:
+        _print_risks(report.accepted, console)
     for line in report.notes:
-        print_led("note: ", "warn", Text(line), console)
+        print_advice("note: ", line, console, style="warn")
     for step in _in_order(report):
         if step.phase in FAILED:
             word, style = phase_words(step.phase)
             print_led(f"{word}: ", style, Text(f"{step.title or step.id}: {step.why}"), console)
     for line in report.left:
-        print_led("not put back yet: ", "bad", Text(line), console)
+        print_led("not reverted yet: ", "bad", Text(line), console)
     for line in report.next:
         if not (report.next_command and says(line, report.next_command)):
-            print_led("- ", "hint", Text(line), console)
+            print_advice("- ", line, console)
     _print_next(report.next_command, console)
-    if _style(report.state) == "good" and not report.next:
+    # An aborted run keeps what it has done, and an undone run has a note if a step could not be undone.
+    complete = report.state is RunState.DONE or (report.state is RunState.UNDONE and not report.notes)
+    if complete and not (report.next or report.left):
         console.print(Text("Nothing is left to do.", "good"))
 
 
-def _print_steps(report: RunReport, console: Console) -> None:
-    """Print each step with what became of it; of many only how many there are of each kind."""
-    if len(report.steps) > MANY:
-        outcomes = Counter(phase_words(step.phase) for step in report.steps)
-        parts = (Text(f"{number} {word}", style) for (word, style), number in outcomes.most_common())
-        console.print(Text.assemble(("steps: ", "title"), Text(", ").join(parts)))
-        return
-    width = max((len(phase_words(step.phase)[0]) for step in report.steps), default=0)
-    for number, step in enumerate(report.steps, 1):
-        word, style = phase_words(step.phase)
+def _print_step_counts(steps: Sequence[RunStep], console: Console) -> None:
+    outcomes = Counter(phase_words(step.phase, check_only=step.check_only) for step in steps)
+    parts = (Text(f"{number} {word}", style) for (word, style), number in outcomes.most_common())
+    console.print(Text.assemble(("steps: ", "title"), Text(", ").join(parts)))
+
+
+def _print_steps(steps: Sequence[RunStep], console: Console) -> None:
+    results = [phase_words(step.phase, check_only=step.check_only) for step in steps]
+    width = max((len(word) for word, _ in results), default=0)
+    for number, (step, (word, style)) in enumerate(zip(steps, results, strict=True), 1):
         # Why it has failed stands below.
         took = f", {step.why}" if step.phase in PASSED and step.why else ""
         print_led(f"{number:>4}. {word:<{width}}  ", style, Text(f"{step.title or step.id}{took}"), console)
@@ -253,16 +283,16 @@ def _in_order(report: RunReport) -> Sequence[RunStep]:
     return sorted(report.steps, key=lambda step: _RANKS.get(step.phase, _RANKS["waiting"]))
 
 
-def phase_words(phase: str) -> tuple[str, str]:
-    """Return what an operator is told of a phase, and its style."""
-    return _PHASES.get(phase, (phase, ""))
+def phase_words(phase: str, *, check_only: bool = False) -> tuple[str, str]:
+    """Return the label of a phase, and its style. A check that passes at once is done, not already done."""
+    return _PHASES.get("done" if check_only and phase == "already" else phase, (phase, ""))
 
 
 def print_runs(report: RunListReport, console: Console) -> None:
     """Print one line per run, newest first; of those that are over and have left nothing, only the newest."""
     console.print(Text.assemble(("Cluster  ", "title"), report.cluster))
     if not report.runs:
-        console.print(Text("No run is known.", "unseen"))
+        console.print(Text("No runs found.", "unseen"))
     else:
         closed = [row.id for row in report.runs if row.state in CLOSED and not row.left]
         older = set(closed[_CLOSED_SHOWN:])
@@ -279,26 +309,26 @@ def print_runs(report: RunListReport, console: Console) -> None:
             Column("RUN"),
             Column("STATE"),
             Column("STEPS"),
-            Column("TO PUT BACK", drops=True),
-            Column("WHAT", gives=1),
-            Column("BY", gives=2),
+            Column("TO REVERT", drops=True),
+            Column("CHANGE", gives=1),
+            Column("OPERATOR", gives=2),
         ]
         print_rows(columns, rows, console)
         if older:
-            console.print(Text(f"and {count(len(older), 'older run')} that are over: --json shows all", "unseen"))
+            console.print(Text(f"and {count(len(older), 'older closed run')}; --json shows all", "unseen"))
     for line in report.asides:
-        print_led("note: ", "warn", Text(line), console)
+        print_advice("note: ", line, console, style="warn")
     open_one = next((row.id for row in report.runs if row.state not in CLOSED), "")
-    _print_next(f"fab run.show {open_one}" if open_one else "", console)
+    _print_next(f"{PROGRAM} run.show {open_one}" if open_one else "", console)
 
 
 def print_note(report: RunNoteReport, console: Console) -> None:
-    """Print what a small request about a run has reached, or that there is none to be meant."""
+    """Print the outcome of a request about a run, or that there is no such run."""
     lead = f"run {report.run}: " if report.run else ""
-    where = "told" if report.run else "asked"
-    console.print(Text(f"{lead}{report.what} ({where}: {', '.join(report.reached) or 'no node'})"))
+    nodes = f"{'nodes' if report.run else 'checked'}: {', '.join(report.reached) or 'none'}"
+    print_led("", "", Text(f"{lead}{report.what} ({nodes})"), console)
     if report.missed:
-        console.print(Text(f"not reached: {', '.join(report.missed)}", "warn"))
+        console.print(Text(f"unreachable: {', '.join(report.missed)}", "warn"))
 
 
 def _style(state: RunState) -> str:

@@ -35,14 +35,14 @@ def waiting_line(
     for named in (_FEW, _SOME, 0) if asked <= _FEW else (_SOME, 0):
         parts = []
         if answered:
-            parts.append(f"{', '.join(answered) if named == _FEW else f'{len(answered)} of {asked}'} answered")
+            parts.append(f"{', '.join(answered) if named == _FEW else f'{len(answered)} of {asked}'} responded")
         if others := [name for name in awaited if name not in timeouts]:
             parts.append(f"waiting for {_listed(others, named)}")
         if timeouts:
             longest = duration(ceil(max(timeouts.values())))
             parts.append(f"high load on {_listed(list(timeouts), named)}, waiting up to {longest}")
         if sought and not awaited:
-            parts.append(f"looking for signs of life of {_listed(sought, named)}")
+            parts.append(f"probing {_listed(sought, named)} for signs of life")
         text = "; ".join(parts)
         if text and seconds >= 1:
             text += f" ({duration(int(seconds))})"

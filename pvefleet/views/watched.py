@@ -13,7 +13,7 @@ MARGIN = 2
 _CHANGED = ">"
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 _TICKS = re.compile(
-    r"""\d{4}-\d\d-\d\dT[\d:]+(?:Z|[+-]\d\d:\d\d)?  # when it was read
+    r"""\d{4}-\d\d-\d\d[T\ ]\d\d:[\d:]+(?:Z|[+-]\d\d:\d\d)?  # when it was read
       | \d\d-\d\d\ \d\d:\d\d                        # when something is next
       | (?:\b\d+(?:\.\d+)?\ ?(?:ms|s|m|h|d)\b\ ?)+  # how long ago
     """,
@@ -51,5 +51,5 @@ def on_screen(lines: Sequence[str], marks: Sequence[bool], *, rows: int, columns
         left -= height
         first, last = (first, last - 1) if newest_last else (first + 1, last)
     news = sum(marks[first:last])
-    more = f"{'':{MARGIN}}... {last - first} lines more" + (f", {news} of them changed" if news else "")
+    more = f"{'':{MARGIN}}... {last - first} more lines" + (f", {news} of them changed" if news else "")
     return [*shown[:first], more, *shown[last:]]
