@@ -2,21 +2,21 @@
 
 from pvefleet.app.task import fleet
 
-_NAME = {"name": "The runbook's name, or its file."}
-_SET = {"set": "A parameter: NAME=VALUE. Repeatable."}
-_ACCEPT = {"accept": "Continue without a source that did not answer: CODE[:NODE]=REASON. Repeatable."}
-_LANGUAGE = {"language": "en or fr; default: that of the environment."}
+_NAME = {"name": "Name of the runbook, or path to its file."}
+_SET = {"set": "Set a parameter: NAME=VALUE. Repeatable."}
+_ACCEPT = {"accept": "Continue without a source that could not be read: CODE[:NODE]=REASON. Repeatable."}
+_LANGUAGE = {"language": "Language: en or fr. The default is taken from the locale."}
 
 
 @fleet(name="list", reads=True, lists=True, help=dict(_LANGUAGE))
 def list_(c, language=""):
-    """Show the runbooks that fit what is wrong now.
+    """List runbooks, starting with those that match current faults.
 
-    By the findings of cluster.check, the most urgent first; then all others.
-    Your own stand in runbooks/ beside hosts.toml (docs/runbooks.md).
-    Exit codes: as cluster.check.
+    Runbooks are matched against the findings of cluster.check, the most urgent
+    first. Put your own runbooks in the directory runbooks/ next to hosts.toml.
+    Exit codes: as for cluster.check.
 
-      fab runbook.list
+      pvefleet runbook.list
     """
     from pvefleet.runbooks.command import list_runbooks
 
@@ -25,12 +25,12 @@ def list_(c, language=""):
 
 @fleet(names=("name",), reads=True, iterable=("set", "accept"), help=_NAME | _SET | _ACCEPT | _LANGUAGE)
 def show(c, name, set, accept, language=""):
-    """Show a runbook, filled in for this cluster.
+    """Show a runbook with the names and commands of this cluster.
 
-    Each step with its command, and the native ones that it stands for.
-    Exit codes: 0 shown, 4 a source that the runbook depends on did not answer.
+    Each step shows its pvefleet command and the equivalent native commands.
+    Exit codes: 0 shown, 4 a source that the runbook depends on could not be read.
 
-      fab runbook.show lost-node --set node=pve02
+      pvefleet runbook.show lost-node --set node=pve02
     """
     from pvefleet.runbooks.command import show as filled
 
@@ -47,20 +47,21 @@ def show(c, name, set, accept, language=""):
     | _ACCEPT
     | _LANGUAGE
     | {
-        "plan": "Print the plan and end: 0 it would run, 3 not.",
-        "yes": "Answer its commands' plain questions with yes.",
+        "plan": "Show the plan and exit: 0 if the runbook can run, 3 if it is refused.",
+        "yes": "Answer yes to the y/N questions of the runbook's commands.",
     },
 )
 def run(c, name, set, accept, language="", plan=False, yes=False):
-    """Follow a runbook, step by step.
+    """Run a runbook step by step.
 
-    Each change shows its own plan and asks. A step for a person waits until it is
-    ticked off; without a terminal the run pauses there. run.resume goes on, from
-    any machine. --yes ticks nothing off, decides nothing, and types no text.
-    Exit codes: 0 done, 3 refused, 20 paused or stopped, 21 a step has failed.
+    Each change shows its plan and asks for confirmation. A manual step waits
+    until you mark it as done; without a terminal, the run pauses at that step.
+    Use run.resume to continue from any workstation. --yes does not mark manual
+    steps as done, answer decisions, or supply typed confirmations.
+    Exit codes: 0 done, 3 refused, 20 paused or stopped, 21 a step failed.
 
-      fab runbook.run lost-node
-      fab runbook.run guest-from-backup --set guest=100 --plan
+      pvefleet runbook.run lost-node
+      pvefleet runbook.run guest-from-backup --set guest=100 --plan
     """
     from pvefleet.app.change import ChangeOptions
     from pvefleet.runbooks.run_command import run as follow
@@ -78,14 +79,15 @@ def run(c, name, set, accept, language="", plan=False, yes=False):
     help=_NAME | _SET | _ACCEPT | _LANGUAGE,
 )
 def print_(c, name, set, accept, language=""):
-    """Print a runbook for when nothing else runs.
+    """Print a runbook to follow without pvefleet.
 
-    As Markdown or as one page, with this cluster's names, addresses and native
-    commands. One that is about a node comes once for each, unless one is set.
-    Exit codes: 0 printed, 4 a source that the runbook depends on did not answer.
+    The output is Markdown or HTML, with this cluster's names, addresses and
+    native commands. A runbook about a node is printed once for each node,
+    unless you select a node with --set.
+    Exit codes: 0 printed, 4 a source that the runbook needs could not be read.
 
-      fab runbook.print lost-node --html > lost-node.html
-      fab runbook.print split-brain --language fr
+      pvefleet runbook.print lost-node --html > lost-node.html
+      pvefleet runbook.print split-brain --language fr
     """
     from pvefleet.runbooks.command import paper
 
@@ -94,13 +96,19 @@ def print_(c, name, set, accept, language=""):
 
 @fleet(names=("name",), connects=False, help=dict(_NAME))
 def lint(c, name=""):
-    """Look for mistakes in runbooks.
+    """Check runbooks for errors, without connecting to a node.
 
-    Without a network: every command, option, node and guest exists, and both
-    languages have the same steps. Without a name: in all of them.
-    Exit codes: 0 there is none, 5 there are.
+    Checks that every command, option, node and guest exists, and that both
+    languages have the same steps. Without a name, all runbooks are checked.
 
-      fab runbook.lint
+    A runbook is a Markdown file. It starts with TOML front matter between two
+    lines of +++ (when, touches and takes are required), followed by one title
+    (#) and its steps (##). A step contains text, list items (if, each, before,
+    ask, human, after, within), an sh block of pvefleet commands, and a console
+    block of native commands (NODE# COMMAND). Values are Jinja expressions.
+    Exit codes: 0 no errors, 5 errors found.
+
+      pvefleet runbook.lint
     """
     from pvefleet.runbooks.lint_command import lint as look
 
@@ -109,31 +117,35 @@ def lint(c, name=""):
 
 @fleet(names=("name",), wakes=True, iterable=("set",), help=_NAME | _SET)
 def rehearse(c, name, set):
-    """Run a runbook on a lab like this cluster.
+    """Rehearse a runbook on a local lab modeled on this cluster.
 
-    The lab is made on this machine, with the cluster's names, guests, jobs and
-    rules, broken as the runbook says, and gone afterwards. The cluster is only
-    read. It needs what docs/lab.md says.
-    Exit codes: 0 the lab is well again, 3 there is no such lab, 5 it is not well.
+    The lab has the cluster's node names, guests, replication jobs and HA rules.
+    The runbook's fault is injected, the runbook is run, and the lab is removed.
+    The cluster is only read. The lab requires Linux with user namespaces,
+    /dev/fuse, mmdebstrap, and pvefleet's "lab" extra.
+    Exit codes: 0 the lab recovered, 3 the lab could not be built, 5 the lab did
+    not recover.
 
-      fab runbook.rehearse lost-node --set node=pve02
+      pvefleet runbook.rehearse lost-node --set node=pve02
     """
     from pvefleet.runbooks.rehearse_command import rehearse as on_a_lab
 
     return on_a_lab(c.fleet, c.commands, name, set)
 
 
-@fleet(reads=True, pages=True, help={"lost": "The node that is supposed to be lost; default: each, one at a time."})
+@fleet(reads=True, pages=True, help={"lost": "Node whose failure is assumed. The default is each node in turn."})
 def drill(c, lost=""):
-    """Show what the loss of a node would cost.
+    """Show the data loss (RPO) and recovery time (RTO) if a node failed.
 
-    For each guest: how old its copy or its newest backup is, where it would
-    start, what would stop it, how long it would take, and when that was last
-    proven. The objectives are rpo_seconds and rto_seconds of hosts.toml.
-    Exit codes: 0 all are met, 4 one is missed, 5 by far, or a guest is lost.
+    For each guest, the drill shows the age of its replica or newest backup, the
+    node on which it would start, what would block the recovery, the recovery
+    time, and when recovery was last tested. Set the objectives with rpo_seconds
+    and rto_seconds in hosts.toml.
+    Exit codes: 0 all objectives are met, 4 an objective is missed, 5 the RPO is
+    exceeded more than twofold or a guest would be lost.
 
-      fab runbook.drill --lost pve02
-      fab runbook.drill --html > drill.html
+      pvefleet runbook.drill --lost pve02
+      pvefleet runbook.drill --html > drill.html
     """
     from pvefleet.runbooks.drill_command import drill as judge
 

@@ -4,42 +4,46 @@ from pvefleet.findings.kind import Kind
 
 NO_WAY_BACK = Kind(
     "DRL-E-0001",
-    "guest would be lost with its node",
-    "No other node has its disks, a copy of them, or a backup.",
-    "Back it up to a storage that other nodes have, or keep a copy of it: fab replication.create {subject} {node}",
+    "guest would be lost if its node failed",
+    "No other node has access to the guest's disks, a replica of the disks, or a backup.",
+    "Back up the guest to a storage that other nodes can access, or replicate it: "
+    "`pvefleet replication.create {subject} {node}`",
 )
 
 TOO_OLD = Kind(
     "DRL-W-0002",
-    "guest would lose more than the objective allows",
-    "What it would go on from is older than rpo_seconds of hosts.toml.",
-    "Copy it, or back it up, more often: fab replication.status {subject}",
+    "data loss would exceed the RPO",
+    "The replica or backup from which the guest would be recovered is older than rpo_seconds in hosts.toml.",
+    "Replicate or back up the guest more often. Check its replication jobs: `pvefleet replication.status {subject}`",
 )
 
 FAR_TOO_OLD = Kind(
     "DRL-E-0003",
-    "guest would lose twice what the objective allows",
-    "What it would go on from is more than twice as old as rpo_seconds of hosts.toml.",
-    "Copy it, or back it up, more often: fab replication.status {subject}",
+    "data loss would exceed twice the RPO",
+    "The replica or backup from which the guest would be recovered is more than twice as old as rpo_seconds in "
+    "hosts.toml.",
+    "Replicate or back up the guest more often. Check its replication jobs: `pvefleet replication.status {subject}`",
 )
 
 HINDERED = Kind(
     "DRL-W-0004",
-    "something would stop the guest's recovery",
-    "Its data would be there, and somebody would have to mend something first, or to take a risk.",
-    "Mend it while there is time, then: fab runbook.drill --lost {node}",
+    "recovery of the guest is blocked or uncertain",
+    "If the guest's node failed, an operator would have to remove a blocker or accept a risk before the guest could "
+    "start, or the facts needed to predict the recovery could not be read.",
+    "Resolve the cause before a node fails, then repeat the drill: `pvefleet runbook.drill --lost {node}`",
 )
 
 TOO_SLOW = Kind(
     "DRL-W-0005",
-    "guest would take longer than the objective allows",
-    "It would run again later than rto_seconds of hosts.toml asks for.",
-    "A copy starts sooner than a backup is restored: fab replication.create {subject} {node}",
+    "recovery time would exceed the RTO",
+    "Recovering the guest would take longer than rto_seconds in hosts.toml.",
+    "Starting a replica is faster than restoring a backup. Replicate the guest: "
+    "`pvefleet replication.create {subject} {node}`",
 )
 
 BACKUPS_UNREAD = Kind(
     "DRL-W-0006",
-    "backups were not read",
-    "A storage for backups did not answer: guests may have newer ones than the drill shows.",
-    "On {subject}: pvesm status --content backup",
+    "backups could not be listed",
+    "A backup storage did not respond. Guests may have newer backups than the drill shows.",
+    "Check the backup storages on {subject}: `pvesm status --content backup`",
 )

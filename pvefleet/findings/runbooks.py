@@ -6,17 +6,17 @@ from pvefleet.findings.kind import Kind
 
 RUNBOOK_SOURCE_UNREAD = Kind(
     "RBK-W-0001",
-    "a source that the runbook uses was not read",
+    "a source that the runbook uses could not be read",
     "Some steps or commands of the runbook depend on this source and may be missing or wrong. If you accept the "
-    "finding, the runbook assumes that a replica exists wherever a replication job leads.",
-    "Try again, or add --accept RBK-W-0001=REASON to continue without the source. To see why it failed: fab "
-    "cluster.check",
+    "finding, the runbook assumes that the target of every replication job has a replica.",
+    "Try again, or add --accept RBK-W-0001=REASON to continue without the source. To see why the source failed: "
+    "`pvefleet cluster.check`",
     acceptable=True,
 )
 
 RUNBOOK_SAFETY_SOURCE_UNREAD = Kind(
     "RBK-E-0002",
-    "a source that the runbook needs to protect guests was not read",
+    "a source that the runbook needs to protect guests could not be read",
     "Without this source, the runbook could omit a step that protects data, or move a guest that HA manages.",
-    "Try again, or use a page that was printed earlier. To see why the source failed: fab cluster.check",
+    "Try again, or use a page that was printed earlier. To see why the source failed: `pvefleet cluster.check`",
 )

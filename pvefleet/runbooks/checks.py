@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.findings.links import LINK_FLAPPED, RETRANSMITS
 from pvefleet.runbooks.filled import Setting
 from pvefleet.runbooks.filling import is_for
@@ -84,4 +85,4 @@ def run_line(runbook: Runbook, resolved: Resolved, given: Iterable[str] = (), ac
 
     words = (part for one in resolved.settings if one.name in named or not one.value for part in ("--set", word(one)))
     accepts = (part for risk in accept for part in ("--accept", risk))
-    return f"fab runbook.run {shlex.join((runbook.name, *words, *accepts))}"
+    return f"{PROGRAM} runbook.run {shlex.join((runbook.name, *words, *accepts))}"

@@ -78,15 +78,15 @@ class Look:
         """What is not filled in as it would be with all nodes read."""
         say, unread = translator(self.runbook.language), [one.name for one in self.facts.nodes if not one.read]
         if not self.facts.seen:
-            return (say(_("No node was read: this is by hosts.toml alone, and names no guest.")),)
+            return (say(_("No node could be read. This runbook is based on hosts.toml only and lists no guests.")),)
         pools = [name for name in pools_unread(self.facts) if name not in unread]
         said = (
-            (unread, say(_("Not read: {nodes}. Which guests ran there is not known."))),
-            (pools, say(_("Pools not read: {nodes}. Copies there are taken for granted where a job leads there."))),
+            (unread, say(_("Could not read {nodes}. It is unknown which guests were running there."))),
+            (pools, say(_("Could not read the ZFS pools of {nodes}. Replicas are assumed on every job's target."))),
         )
         notes = tuple(text.format(nodes=", ".join(nodes)) for nodes, text in said if nodes)
         if files := files_unread(self.facts):
-            lacking = say(_("Files not read: {files}. Commands that need them are missing."))
+            lacking = say(_("Could not read {files}. Commands that depend on these files are missing."))
             return (*notes, lacking.format(files=", ".join(files[:_MOST]) + (" …" if files[_MOST:] else "")))
         return notes
 
@@ -118,7 +118,7 @@ class Look:
     def report(self, resolved: Resolved, error: type[Refused] = Refused) -> RunbookReport:
         """Return it filled in."""
         runbook = self.runbook
-        other = f"{runbook.name} is for other clusters, those with: {runbook.clusters.text}"
+        other = f"runbook {runbook.name} does not apply to this cluster (it requires: {runbook.clusters.text})"
         return RunbookReport(
             cluster=cluster_name(self.facts),
             taken_at=self.facts.taken_at,

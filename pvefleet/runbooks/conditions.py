@@ -45,32 +45,33 @@ class Conditions:
 
     def active(self, nodes: NodeValue | Iterable[NodeValue], unit: str) -> Observed:
         """A service runs there."""
-        return self._each(nodes, _("{unit} runs on {node}"), f"systemctl -q is-active {shlex.quote(unit)}", unit=unit)
+        test = f"systemctl -q is-active {shlex.quote(unit)}"
+        return self._each(nodes, _("{unit} is running on {node}"), test, unit=unit)
 
     def inactive(self, nodes: NodeValue | Iterable[NodeValue], unit: str) -> Observed:
         """It does not."""
         test = f"! systemctl -q is-active {shlex.quote(unit)}"
-        return self._each(nodes, _("{unit} does not run on {node}"), test, unit=unit)
+        return self._each(nodes, _("{unit} is not running on {node}"), test, unit=unit)
 
     def linked(self, nodes: NodeValue | Iterable[NodeValue]) -> Observed:
         """No link of its corosync is down."""
         test = "corosync-cfgtool -s | grep -q connected && ! corosync-cfgtool -s | grep -q disconnected"
-        return self._each(nodes, _("all links of {node} are connected"), test)
+        return self._each(nodes, _("all corosync links of {node} are connected"), test)
 
     def member(self, nodes: NodeValue | Iterable[NodeValue], by: NodeValue | None = None) -> Observed:
         """Its peer, or the node *by*, counts it as a member."""
-        return self._listed(nodes, by, _("{by} counts {node} as a member"), "{node}")
+        return self._listed(nodes, by, _("{node} is in the corosync membership of {by}"), "{node}")
 
     def gone(self, nodes: NodeValue | Iterable[NodeValue], by: NodeValue | None = None) -> Observed:
         """That one lists its members, and not this node."""
-        return self._listed(nodes, by, _("{node} is no member for {by}"), "{by} && ! {node}")
+        return self._listed(nodes, by, _("{node} is not in the corosync membership of {by}"), "{by} && ! {node}")
 
     def runs(self, guests: GuestValue | Iterable[GuestValue], on: NodeValue | None = None) -> Observed:
         """The guest runs on its node, or *on* that one."""
         places: dict[NodeValue, list[GuestValue]] = {}
         for guest in [guests] if isinstance(guests, GuestValue) else guests:
             places.setdefault(on or guest.node, []).append(guest)
-        words = self.say(_("running on {node}: {guests}"))
+        words = self.say(_("these guests are running on {node}: {guests}"))
         return Observed(
             tuple(
                 Condition(words.format(node=node, guests=listed(some)), _on(node, " && ".join(_running(some))))
@@ -108,12 +109,12 @@ class Conditions:
     def storage_active(self, nodes: NodeValue | Iterable[NodeValue], storage: str) -> Observed:
         """The storage is active on the node, or is not enabled there."""
         test = f"{_storage_status(storage)} | grep -qE ' (active|disabled) '"
-        return self._each(nodes, _("{storage} is active or unused on {node}"), test, storage=storage)
+        return self._each(nodes, _("storage {storage} is active or disabled on {node}"), test, storage=storage)
 
     def storage_inactive(self, nodes: NodeValue | Iterable[NodeValue], storage: str) -> Observed:
         """The node does not report the storage as active."""
         test = f"! {_storage_status(storage)} | grep -q ' active '"
-        return self._each(nodes, _("{storage} is not active on {node}"), test, storage=storage)
+        return self._each(nodes, _("storage {storage} is not active on {node}"), test, storage=storage)
 
     def _each(self, nodes: NodeValue | Iterable[NodeValue], words: str, test: str, **names: str) -> Observed:
         said = self.say(words)

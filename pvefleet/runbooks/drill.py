@@ -75,7 +75,7 @@ def drill(facts: ClusterFacts, lost: str, objectives: Objectives, proofs: Mappin
     doubts: dict[int, Sequence[Doubt]] = {}
     for node in [lost] if lost else sorted({one.node for one in every}):
         if not keeps_quorum(facts, frozenset({node})):
-            findings.append(REST_WITHOUT_QUORUM.finding(node, f"without {node} the rest would have no quorum"))
+            findings.append(REST_WITHOUT_QUORUM.finding(node, f"the cluster would lose quorum if {node} failed"))
         theirs = _of_node(facts, node, [one for one in every if one.node == node], doubts)
         rows += [_proven(one, proofs.get(one.vmid)) for one in theirs]
     others = [node.name for node in facts.nodes]
@@ -98,7 +98,8 @@ def _unread(facts: ClusterFacts) -> Iterator[Finding]:
         yield from unanswered(node, pool_failures(node))
         yield from unanswered(node, (node.backups,) if node.backups else ())
         if node.backups and node.backups.value and (silent := ", ".join(node.backups.value.unread)):
-            yield kinds.BACKUPS_UNREAD.finding(node.name, f"{node.name} could not list the backups on storage {silent}")
+            message = f"{node.name} could not list the backups on storage {silent}"
+            yield kinds.BACKUPS_UNREAD.finding(node.name, message)
 
 
 def _all_backups_seen(facts: ClusterFacts, without: str) -> bool:
@@ -112,7 +113,7 @@ def _of_node(
     """Yield the drill of each guest of *node*, and add the unread sources that it depends on to *doubts*."""
     storages, now = storages_of(facts), int(clock_of(facts))
     if not speaking(facts) or storages is None:
-        why = "no node with quorum was read" if storages is not None else "the storages were not read"
+        why = "no quorate node could be read" if storages is not None else "storage.cfg could not be read"
         yield from (GuestDrill(one.vmid, one.name or "", node, Way.UNKNOWN, obstacles=(why,)) for one in guests)
         return
     decision = decide(facts, Wish(node), supposed=True)
@@ -139,7 +140,7 @@ def _of_node(
             if fate and fate.unknown and fate.target:
                 doubts[guest.vmid] = can_recover(facts, guest, fate.target).doubts
         if row.obstacles and undecided:
-            why = f"could not read the quorum on {', '.join(undecided)}"
+            why = f"the quorum state of {', '.join(undecided)} could not be read"
             row = GuestDrill(guest.vmid, row.name, node, Way.UNKNOWN, obstacles=(why,))
         if row.way is Way.NONE and guest.vmid in backups:
             there, backup = backups[guest.vmid]
@@ -147,7 +148,7 @@ def _of_node(
             row = GuestDrill(guest.vmid, row.name, node, Way.BACKUP, there, backup.taken, backup=backup.volid)
             row = replace(row, recovery_seconds=seconds)
         elif row.way is Way.NONE and not _all_backups_seen(facts, node):
-            row = replace(row, way=Way.UNKNOWN, obstacles=(*row.obstacles, "not all backups were read"))
+            row = replace(row, way=Way.UNKNOWN, obstacles=(*row.obstacles, "some backup storages could not be read"))
         there_is = row.way not in (Way.NONE, Way.UNKNOWN)
         yield replace(row, age_seconds=now - (row.moment or now)) if there_is else row
 
@@ -175,7 +176,8 @@ def _held(
         if not wants.bound and (not wants.disks or (copy and not copy.lacks)):
             moment = copy.moment if copy else None
             return replace(row, way=Way.HA, target=fate.target, moment=moment, recovery_seconds=ha_seconds)
-    why = [f"HA: {fate.why}" if fate.why else "HA would start it where its disks are not"] if fate else [stays.why]
+    no_disks = "HA would start the guest on a node that does not have its disks"
+    why = [f"HA: {fate.why}" if fate.why else no_disks] if fate else [stays.why]
     why += [f"{one.node}: {one.why}" for one in stays.rejected]
     pools = [(one.name, pool_of(facts, one.name)) for one in facts.seen if one.name != row.node]
     copies = [(copy_of(wants.disks, pool), name) for name, pool in pools if pool is not None and wants.disks]
@@ -183,7 +185,7 @@ def _held(
     if wants.bound or (wants.disks and not whole):
         # A node that was not read may have a copy.
         unseen = not wants.bound and bool(set(pools_unread(facts)) - {row.node})
-        lacks = wants.bound[:1] or ("not all pools were read" if unseen else "no other node has a copy",)
+        lacks = wants.bound[:1] or ("some ZFS pools could not be read" if unseen else "no other node has a replica",)
         return replace(row, way=Way.UNKNOWN if unseen else Way.NONE, obstacles=lacks)
     moment, target = whole[-1] if whole else (None, "")
     return replace(row, way=Way.HA if fate else Way.FAILOVER, target=target, moment=moment, obstacles=tuple(why))
@@ -199,19 +201,19 @@ def _proven(row: GuestDrill, proof: Proof | None) -> GuestDrill:
 
 def _missed(row: GuestDrill, objectives: Objectives, nodes: Sequence[str]) -> Iterator[Finding]:
     subject, other = str(row.vmid), row.target or next((one for one in nodes if one != row.node), row.node)
+    guest = f"guest {subject}"
     if row.way is Way.NONE:
-        yield kinds.NO_WAY_BACK.finding(subject, f"{subject} would be lost with {row.node}", row.obstacles, node=other)
+        message = f"{guest} would be lost if {row.node} failed"
+        yield kinds.NO_WAY_BACK.finding(subject, message, row.obstacles, node=other)
     elif row.obstacles:
-        message = f"{subject} would not just run on without {row.node}: {row.obstacles[0]}"
+        message = f"{guest} would need manual intervention if {row.node} failed: {row.obstacles[0]}"
         if row.way is Way.UNKNOWN:
-            message = (
-                f"it is unknown whether guest {subject} would recover from the loss of {row.node}: {row.obstacles[0]}"
-            )
+            message = f"it is unknown whether {guest} would recover from the loss of {row.node}: {row.obstacles[0]}"
         yield kinds.HINDERED.finding(subject, message, row.obstacles[1:], node=row.node)
     age, seconds = row.age_seconds, row.recovery_seconds
     if objectives.rpo is not None and age is not None and age > objectives.rpo:
         kind = kinds.FAR_TOO_OLD if age > 2 * objectives.rpo else kinds.TOO_OLD
-        yield kind.finding(subject, f"{subject} would lose {span(age)}, and {span(objectives.rpo)} are allowed")
+        yield kind.finding(subject, f"{guest} would lose {span(age)} of data; the RPO is {span(objectives.rpo)}")
     if objectives.rto is not None and seconds is not None and seconds > objectives.rto:
-        message = f"{subject} would take {duration(seconds)}, and {duration(objectives.rto)} are allowed"
+        message = f"{guest} would take {duration(seconds)} to recover; the RTO is {duration(objectives.rto)}"
         yield kinds.TOO_SLOW.finding(subject, message, node=other)

@@ -19,7 +19,7 @@ def drill(fleet: Fleet, lost: str) -> DrillReport:
     """Return what the loss of the node *lost* would cost; of each node, where that is empty."""
     names, key = [entry.name for entry in fleet.entries], key_of(lost, fleet.entries)
     if lost and key not in names:
-        raise UsageError(f"--lost: hosts.toml lists no {lost} in this cluster", hint=hint_at(lost, names))
+        raise UsageError(f"--lost: hosts.toml has no node {lost} in this cluster", hint=hint_at(lost, names))
     facts = fleet.facts(*judged.READS)
     proofs = {}
     if fleet.nodes:

@@ -11,6 +11,7 @@ from typing import Any
 
 from jinja2 import Undefined
 
+from pvefleet.core.program import with_program_name
 from pvefleet.runbooks.conditions import NAMES, Conditions, Observed
 from pvefleet.runbooks.filled import Condition, Filled, FilledStep, NativeCommand
 from pvefleet.runbooks.parameters import Resolved
@@ -49,13 +50,13 @@ def fill(runbook: Runbook, resolved: Resolved, *, every: bool = False) -> Filled
         name=runbook.name,
         language=runbook.language,
         title=templates.text(runbook.title),
-        when=runbook.when,
+        when=with_program_name(runbook.when),
         touches=runbook.touches,
         takes=runbook.takes,
         intro=_prose(runbook.intro, templates),
         settings=resolved.settings,
         steps=tuple(steps),
-        then=templates.text(runbook.then, "ours").strip(),
+        then=templates.text(_named(runbook.then), "ours").strip(),
     )
 
 
@@ -68,7 +69,7 @@ def _repeated(runbook: Runbook, templates: Templates) -> Iterator[tuple[WrittenS
             yield from ((step, templates) for step in steps)
             continue
         if (said := _EACH.fullmatch(each.text)) is None:
-            raise RunbookError(runbook.file, each.line, "each takes a name and what it goes through: one in nodes")
+            raise RunbookError(runbook.file, each.line, "each: expected NAME in LIST, for example: node in nodes")
         with templates.at(each):
             things = list(templates.value(Piece(said[2], each.line)))
         yield from ((step, templates.plus({said[1]: thing})) for thing in things for step in steps)
@@ -93,8 +94,8 @@ def _step(written: WrittenStep, templates: Templates, id: str, previous: str, *,
         follows=previous if follows else "",
         when=tuple(when),
         before=tuple(_conditions(written.before, templates)),
-        ask=templates.text(written.ask),
-        human=templates.text(written.human),
+        ask=templates.text(_named(written.ask)),
+        human=templates.text(_named(written.human)),
         ours=tuple(_ours(written.ours, line, templates) for line in templates.lines(written.ours, "ours")),
         native=tuple(_native(written.native, line, templates) for line in templates.lines(written.native, "native")),
         after=tuple(_conditions(written.after, templates)),
@@ -105,8 +106,13 @@ def _step(written: WrittenStep, templates: Templates, id: str, previous: str, *,
     return replace(step, native=()) if written.ours and not step.ours else step
 
 
+def _named(piece: Piece) -> Piece:
+    """Return a template whose ``pvefleet`` commands start with the name that the program was started with."""
+    return replace(piece, text=with_program_name(piece.text))
+
+
 def _prose(pieces: tuple[Piece, ...], templates: Templates) -> tuple[str, ...]:
-    return tuple(text for piece in pieces if (text := templates.text(piece).rstrip()).strip("-> "))
+    return tuple(text for piece in pieces if (text := templates.text(_named(piece)).rstrip()).strip("-> "))
 
 
 def _observed(piece: Piece, templates: Templates) -> Any:
@@ -124,20 +130,21 @@ def _conditions(pieces: tuple[Piece, ...], templates: Templates) -> Iterator[Con
             yield from found.conditions
         elif type(found) is not Undefined:  # what `quorum(node) if ceph` leaves without Ceph
             with templates.at(piece):
-                raise ValueError(f"{found!s:.40} is no condition: name one of {', '.join(NAMES)}, or write a test")
+                raise ValueError(f"{found!s:.40} is not a condition: use one of {', '.join(NAMES)}, or write a test")
 
 
 def _ours(piece: Piece, line: str, templates: Templates) -> tuple[str, ...]:
     with templates.at(piece):
         program, *words = shlex.split(line, comments=True)
         if program not in PROGRAMS or not words:
-            raise ValueError(f"a block of sh has commands of this tool, native ones stand in console: {line}")
+            raise ValueError(f"an sh block contains only pvefleet commands; use a console block for: {line}")
     return tuple(words)
 
 
 def _native(piece: Piece, line: str, templates: Templates) -> NativeCommand:
     said = NATIVE.fullmatch(line)
     if said is None:
-        raise RunbookError(templates.file, piece.line, f"a native command stands behind its node, pve01# …: {line}")
+        message = f"a native command must start with its node, as in 'pve01# uptime': {line}"
+        raise RunbookError(templates.file, piece.line, message)
     keys: dict[str, str] = {node.pve: node.name for node in templates.values["nodes"]}
     return NativeCommand(keys.get(said[1], said[1]), said[1], said[2])

@@ -12,11 +12,9 @@ from typing import Protocol
 
 from pvefleet.cluster.run import PASSED, SKIPPED, RunState
 from pvefleet.engine.drive import Phase
-from pvefleet.engine.journal import Entry
+from pvefleet.engine.journal import Entry, awaiting
 from pvefleet.runbooks.filled import Condition, FilledStep
 
-WAITS = "it waits for: "
-"""What the reason of a pause begins with, before the text by which the run goes on."""
 _PATIENCE = 15.0
 """Seconds for which what must hold before a step is waited for: the step before may still be settling."""
 _STATES = {Phase.REFUSED: RunState.STOPPED, Phase.STUCK: RunState.STUCK, Phase.PAUSED: RunState.PAUSED}
@@ -39,8 +37,10 @@ class Unmet:
 
     @property
     def why(self) -> str:
-        """How that is said."""
-        return f"not seen whether {self.words}: {self.unseen}" if self.unseen else f"it is not so that {self.words}"
+        """The reason as the operator reads it."""
+        if self.unseen:
+            return f"could not check whether {self.words}: {self.unseen}"
+        return f"condition not met: {self.words}"
 
 
 class Surroundings(Protocol):
@@ -92,7 +92,7 @@ class Follower:
         for step in self.steps:
             if self._last.get(step.id) in PASSED:
                 continue
-            ended = Outcome(Phase.PAUSED, "a pause was asked for") if self.around.pause_asked else self._step(step)
+            ended = Outcome(Phase.PAUSED, "a pause was requested") if self.around.pause_asked else self._step(step)
             self.around.note(step, ended.phase, ended.why)
             self._last[step.id], self.confirm = ended.phase, ""
             if ended.phase not in PASSED:
@@ -114,7 +114,7 @@ class Follower:
             return declined
         by_us = step.native and not (ticked or step.human or step.ours)
         if by_us and given < len(step.native) and not self.around.agreed(step):
-            return Outcome(Phase.PAUSED, "nobody has agreed to its commands")
+            return Outcome(Phase.PAUSED, "the operator has not approved the commands of this step")
         self.around.note(step, Phase.INTENT)
         ended = self._act(step, given, ticked=ticked)
         if ended.phase == Phase.DONE and (unmet := self.around.unmet(step, step.after, step.within)):
@@ -124,24 +124,24 @@ class Follower:
     def _skipped(self, step: FilledStep) -> Outcome | None:
         """Return why a step is left out. What was not seen is no reason for that, nor for taking it."""
         if step.follows and self._last.get(step.follows) != Phase.DONE:
-            return Outcome(SKIPPED, f"as step {step.follows} was")
+            return Outcome(SKIPPED, f"step {step.follows} was skipped")
         if (unmet := self.around.unmet(step, step.when, 0.0)) is None:
             return None
-        return Outcome(Phase.REFUSED, unmet.why) if unmet.unseen else Outcome(SKIPPED, f"only if {unmet.words}")
+        return Outcome(Phase.REFUSED, unmet.why) if unmet.unseen else Outcome(SKIPPED, f"needed only if {unmet.words}")
 
     def _asked(self, step: FilledStep) -> Outcome | None:
         answer = {f"{step.id} yes": True, f"{step.id} no": False}.get(self.confirm)
         if answer is None:
             answer = self.around.decide(step.ask)
         if answer is None:
-            return Outcome(Phase.PAUSED, f"{WAITS}{step.id} yes")
-        return None if answer else Outcome(SKIPPED, f"{self.around.who} said no")
+            return Outcome(Phase.PAUSED, awaiting(f"{step.id} yes"))
+        return None if answer else Outcome(SKIPPED, f"declined by {self.around.who}")
 
     def _act(self, step: FilledStep, given: int, *, ticked: bool) -> Outcome:
         if ticked or step.human:
             if ticked or self.around.tick(step):
-                return Outcome(Phase.DONE, f"ticked off by {self.around.who}")
-            return Outcome(Phase.PAUSED, f"{WAITS}{step.id} done")
+                return Outcome(Phase.DONE, f"marked as done by {self.around.who}")
+            return Outcome(Phase.PAUSED, awaiting(f"{step.id} done"))
         confirm = "" if self.confirm == f"{step.id} yes" else self.confirm
         for number in range(given, len(step.ours or step.native)):
             ended = self.around.give(step, number, confirm)
@@ -149,4 +149,4 @@ class Follower:
                 return ended
             self.around.note(step, Phase.RESULT, f"command {number + 1}")
             confirm = ""
-        return Outcome(Phase.DONE, f"{self.around.who} said yes" if step.ask else "")
+        return Outcome(Phase.DONE, f"approved by {self.around.who}" if step.ask else "")

@@ -33,7 +33,7 @@ def read(text: str, *, name: str, language: str, file: str) -> Runbook:
     text = text.replace("\N{NO-BREAK SPACE}", " ")
     front = _FRONT.match(text)
     if front is None:
-        raise RunbookError(file, 1, "it begins with its front matter, between two lines of +++")
+        raise RunbookError(file, 1, "a runbook must start with TOML front matter between two lines of +++")
     table = _FrontMatter(file, text[: front.end()], _toml(file, text, front))
     # Blank lines in the place of the front matter: lines keep their numbers.
     body = "\n" * text.count("\n", 0, front.end()) + text[front.end() :]
@@ -45,10 +45,10 @@ def read(text: str, *, name: str, language: str, file: str) -> Runbook:
     headings = [at for at, block in enumerate(blocks) if block.tag in ("h1", "h2")]
     if [blocks[at].tag for at in headings] != ["h1", *["h2"] * (len(headings) - 1)] or headings[0] or not headings[1:]:
         line = next((_line(blocks[at]) for at in headings[1:] if blocks[at].tag == "h1"), 1)
-        raise RunbookError(file, line, "it has one title (# …) first, and then its steps (## …)")
+        raise RunbookError(file, line, "a runbook must have one title (# …), followed by its steps (## …)")
     head, *steps = (_step(file, blocks[at:end]) for at, end in zip(headings, [*headings[1:], None], strict=True))
     if head != WrittenStep(head.title, head.prose, lab=head.lab):
-        raise RunbookError(file, head.title.line, "commands and conditions stand in steps (## …), not before them")
+        raise RunbookError(file, head.title.line, "commands and conditions must be inside a step (## …)")
     table.only(*_TEXTS, *_CODES, "parameters")
     return Runbook(
         name=name,
@@ -76,7 +76,7 @@ def _toml(file: str, text: str, front: re.Match[str]) -> dict[str, Any]:
     except (ValueError, RecursionError) as error:
         line = re.search(r" \(at line (\d+)", str(error))
         why = str(error).partition(" (at ")[0]
-        raise RunbookError(file, int(line[1]) if line else 1, f"the front matter is not TOML: {why}") from error
+        raise RunbookError(file, int(line[1]) if line else 1, f"the front matter is not valid TOML: {why}") from error
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,29 +96,29 @@ class _FrontMatter:
 
     def only(self, *known: str) -> None:
         for key in sorted(self.table.keys() - set(known)):
-            raise self.error(key, f"there is no such key{_near(key, known)}")
+            raise self.error(key, f"unknown key{_near(key, known)}")
 
     def text(self, key: str, *, needed: bool = False) -> Piece:
         value = self.table.get(key, "")
         if type(value) not in (str, int) or (needed and value == ""):
-            raise self.error(key, "it takes a text in quotes" if key in self.table else "it is missing")
+            raise self.error(key, "expected a quoted string" if key in self.table else "this key is required")
         return Piece(str(value), self.line(key))
 
     def texts(self, key: str) -> tuple[str, ...]:
         value = self.table.get(key, [])
         if not isinstance(value, list) or not all(isinstance(one, str) and one for one in value):
-            raise self.error(key, "it takes a list of texts in quotes")
+            raise self.error(key, "expected a list of quoted strings")
         return tuple(value)
 
     def below(self, key: str) -> _FrontMatter:
         if not isinstance(value := self.table.get(key, {}), dict):
-            raise self.error(key, "it takes a table")
+            raise self.error(key, "expected a table")
         return replace(self, table=value)
 
 
 def _near(word: str, known: tuple[str, ...]) -> str:
     near = get_close_matches(word.lower(), known, 1)
-    return f": did you mean {near[0]}?" if near else f": there are {', '.join(known)}"
+    return f"; did you mean {near[0]}?" if near else f"; expected one of {', '.join(known)}"
 
 
 def _parameters(front: _FrontMatter) -> Iterator[Parameter]:
@@ -128,9 +128,9 @@ def _parameters(front: _FrontMatter) -> Iterator[Parameter]:
         one.only("is", "about", "from", "default", "rehearse")
         kind = one.text("is").text or ParameterKind.TEXT
         if not _NAME.fullmatch(name):
-            raise every.error(name, "a parameter's name has small letters, digits and _")
+            raise every.error(name, "a parameter name may contain only lowercase letters, digits and _")
         if kind not in set(ParameterKind):
-            raise every.error(name, f"a parameter is no {kind}{_near(kind, tuple(ParameterKind))}")
+            raise every.error(name, f"unknown parameter type {kind}{_near(kind, tuple(ParameterKind))}")
         about = one.text("about", needed=True).text
         yield Parameter(name, ParameterKind(kind), about, one.texts("from"), one.text("default"), one.text("rehearse"))
 
@@ -149,16 +149,17 @@ def _step(file: str, blocks: list[SyntaxTreeNode]) -> WrittenStep:
         if key in ("prose", *_SEVERAL.values()):
             parts[key] = (*parts.get(key, ()), piece)
         elif key in parts:
-            raise RunbookError(file, piece.line, "a step has only one of these: join them, or begin another step")
+            message = "this item or block may occur only once in a step: merge the two, or start a new step"
+            raise RunbookError(file, piece.line, message)
         elif key != "within":
             parts[key] = piece
         elif piece.text.isascii() and piece.text.isdecimal() and 0 < float(piece.text) <= MOST_SECONDS:
             parts[key] = float(piece.text)
         else:
-            raise RunbookError(file, piece.line, f"within takes seconds, from 1 to {MOST_SECONDS}")
+            raise RunbookError(file, piece.line, f"within: expected a number of seconds from 1 to {MOST_SECONDS}")
     step = WrittenStep(Piece(_inline(blocks[0]), _line(blocks[0])), **parts)
     if step.human and step.ours:
-        raise RunbookError(file, step.ours.line, "a step is done by a person or by a command of ours, not by both")
+        raise RunbookError(file, step.ours.line, "a step cannot have both a human: item and an sh block")
     return step
 
 
@@ -171,7 +172,10 @@ def _parts(file: str, block: SyntaxTreeNode, lead: str = "") -> Iterator[tuple[s
         yield _FENCES[block.info.strip()], Piece(block.content, line + 1)
     elif block.type in ("fence", "code_block"):
         if block.type != "fence" or block.info.strip() != "text":
-            raise RunbookError(file, line, "a block is ```sh (ours), ```console (native) or ```text (only shown)")
+            message = (
+                "a code block must be ```sh (pvefleet commands), ```console (native commands) or ```text (display)"
+            )
+            raise RunbookError(file, line, message)
         yield from (("prose", Piece(f"    {one}", line)) for one in block.content.splitlines())
     elif block.type == "html_block":
         if lab := _LAB.fullmatch(block.content):
@@ -194,7 +198,7 @@ def _item(file: str, item: SyntaxTreeNode) -> tuple[str, Piece] | None:
     if said is None or not (said[1].islower() or said[1].lower() in _ITEMS):
         return None
     if said[1] not in _ITEMS:
-        raise RunbookError(file, _line(item), f"a step has no {said[1]}{_near(said[1], _ITEMS)}")
+        raise RunbookError(file, _line(item), f"unknown step item {said[1]}{_near(said[1], _ITEMS)}")
     if not said[2]:
-        raise RunbookError(file, _line(item), f"nothing stands behind {said[1]}")
+        raise RunbookError(file, _line(item), f"step item {said[1]} has no value")
     return _SEVERAL.get(said[1], said[1]), Piece(said[2], _line(item))

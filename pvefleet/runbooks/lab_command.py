@@ -45,9 +45,9 @@ class RehearsalLab:
     def answered(self) -> None:
         """Wait for its answer; raise Refused where that is an error."""
         assert self.process.stdout is not None
-        answer = json.loads(self.process.stdout.readline() or '{"error": "it has ended"}')
+        answer = json.loads(self.process.stdout.readline() or '{"error": "the lab process has exited"}')
         if "error" in answer:
-            raise Refused(f"the lab: {answer['error']}", hint="nothing was done on the cluster")
+            raise Refused(f"the rehearsal lab failed: {answer['error']}", hint="no changes were made to the cluster")
 
     def play(self, lines: Sequence[str]) -> None:
         """Do what a runbook says for the lab: orders, lines of shell, commands of ours."""
@@ -59,7 +59,7 @@ class RehearsalLab:
             else:
                 with self.fleet() as fleet:
                     if code := self.commands.run(fleet, words[1:]):
-                        raise Refused(f"on the lab, {line} has ended with {code}")
+                        raise Refused(f"{line} failed in the rehearsal lab with exit code {code}")
 
     def act(self, step: FilledStep) -> None:
         """Do a person's step: what the runbook has for the lab, then its native commands, as on the console."""
@@ -90,7 +90,7 @@ def lab_in(
 ) -> Iterator[RehearsalLab]:
     """Give a new lab of that *spec*, or the one that runs in *folder*. Nobody is asked anything about it."""
     if commands.on_node:
-        raise Refused("the single file has no lab", hint="rehearse on a workstation")
+        raise Refused("pvefleet.pyz does not include the lab", hint="run the rehearsal on a workstation")
     variables = {name: value for name, value in environment.variables.items() if name != CLUSTER}
     variables |= {"PVEFLEET_HOSTS": str(folder / "hosts.toml"), "PVEFLEET_STATE": str(folder / "rehearsal")}
     argv = [sys.executable, "-P", "-m", "lab.driver", str(folder), *([json.dumps(spec)] if spec else [])]

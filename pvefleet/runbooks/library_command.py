@@ -13,6 +13,7 @@ from importlib.resources.abc import Traversable
 from pathlib import Path
 
 from pvefleet.core.errors import UsageError
+from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.places import hosts_toml_in_use, project_root, typed_path
 from pvefleet.fleet.toml_file import toml_text
@@ -65,7 +66,7 @@ def _refuse_planted(file: Path) -> None:
             if path.parent.stat().st_mode & stat.S_IWOTH and path.lstat().st_uid not in (0, os.geteuid()):
                 raise UsageError(
                     f"{file} is not trusted: {path} belongs to another user and is in a world-writable directory",
-                    hint=f"remove the file, or review it and name it by its path: fab runbook.show {file}",
+                    hint=f"remove the file, or review it and specify its path: {PROGRAM} runbook.show {file}",
                 )
 
 
@@ -98,7 +99,8 @@ def named(environment: Environment, name: str) -> dict[str, RunbookFile]:
     every = library(environment)
     if name not in every:
         near = [one for one in every if name in one][:1] or get_close_matches(name, every, 1)
-        raise UsageError(f"there is no runbook {name}", hint=f"did you mean {near[0]}?" if near else "fab runbook.list")
+        hint = f"did you mean {near[0]}?" if near else f"list the runbooks: {PROGRAM} runbook.list"
+        raise UsageError(f"unknown runbook {name}", hint=hint)
     return every[name]
 
 
@@ -117,7 +119,7 @@ def _files(folder: Traversable, *, own: bool) -> Iterator[RunbookFile]:
     try:
         there = sorted(folder.iterdir(), key=lambda one: one.name) if folder.is_dir() else []
     except OSError as error:
-        raise UsageError(f"{folder}: cannot be read: {error.strerror}") from error
+        raise UsageError(f"cannot read directory {folder}: {error.strerror}") from error
     for place in there:
         if place.name.endswith(".md") and not place.name.upper().startswith((".", "README")):
             yield _file(place, own=own)

@@ -9,6 +9,7 @@ from typing import Any
 
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import NodeEntry
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.runbooks.filled import Filled, FilledStep, NativeCommand
@@ -28,7 +29,7 @@ _NATIVE_GUEST = re.compile(r"\b(?:qm|pct) (?!create|restore)[a-z]+ (\d+)\b")
 _NUMBER = re.compile(r"(?<![\w-])\d{3,}(?![\w-])")
 _CODE = re.compile(r"\b[A-Z]{3}-[EWI]-\d{4}\b")
 _TEST = re.compile(r": `([^`]+)`$")
-_QUOTED_VALUE = "a value stands inside quotes. pvefleet quotes values itself: write 'text '{{ value }}' text'"
+_QUOTED_VALUE = "a template value is inside quotes, but pvefleet quotes values itself: write 'text '{{ value }}' text'"
 
 
 def sample_values(cluster: str, entries: Sequence[NodeEntry]) -> dict[str, Any]:
@@ -49,14 +50,14 @@ def mistakes(runbook: Runbook, values: Mapping[str, Any], read: Read, guests: Co
     of_parameters = (code for one in runbook.parameters for code in one.codes)
     for code in (*runbook.fits, *runbook.unless, *runbook.causes, *of_parameters):
         if not any(kind.startswith(code) for kind in CATALOGUE):
-            yield f"{runbook.file}: there is no finding {code}"
+            yield f"{runbook.file}: unknown finding code {code}"
     for line in sorted({line for piece in _commands(runbook) for line in lines_with_quoted_values(piece)}):
         yield f"{runbook.file}: line {line}: {_QUOTED_VALUE}"
     try:
         templates = templates_for(runbook, values, str)
         is_for(runbook, templates)
         for one in (one for one in runbook.parameters if one.name in templates.values):
-            yield f"{runbook.file}: the parameter {one.name} hides what templates call so"
+            yield f"{runbook.file}: parameter {one.name} hides the built-in template value with the same name"
         resolved = resolve(runbook, templates, {})
         filled = fill(runbook, resolved, every=True)
         resolve(runbook, templates, {}, rehearsing=True).templates.text(runbook.lab, "native")
@@ -65,7 +66,7 @@ def mistakes(runbook: Runbook, values: Mapping[str, Any], read: Read, guests: Co
         return
     nodes = [node.name for node in values["nodes"]]
     found = [*command_mistakes(filled, read, nodes, guests)]
-    found += [f"there is no finding {code}" for code in _CODE.findall(repr(filled)) if code not in CATALOGUE]
+    found += [f"unknown finding code {code}" for code in _CODE.findall(repr(filled)) if code not in CATALOGUE]
     for one, setting in zip(runbook.parameters, resolved.settings, strict=True):
         literal = one.default and "{" not in one.default.text
         if (
@@ -73,7 +74,7 @@ def mistakes(runbook: Runbook, values: Mapping[str, Any], read: Read, guests: Co
             and not setting.value
             and (one.kind != "guest" or one.default.text not in (guests or [one.default.text]))
         ):
-            found.append(f"the default of {one.name}: there is no {one.kind} {one.default.text}")
+            found.append(f"invalid default for parameter {one.name}: unknown {one.kind} {one.default.text}")
     yield from (f"{runbook.file}: {text}" for text in dict.fromkeys(found))
 
 
@@ -91,8 +92,9 @@ def command_mistakes(
     filled: Filled, read: Read, nodes: Collection[str], guests: Collection[str] | None = None
 ) -> Iterator[str]:
     """Yield what the steps name and there is not. A word in capitals stands for what nobody knows yet."""
-    then = shlex.split(filled.then)
-    last = FilledStep("", "next", ours=(tuple(then[1:]),) if then and then[0] in PROGRAMS else ())
+    program = next((name for name in (PROGRAM, *PROGRAMS) if filled.then.startswith(f"{name} ")), "")
+    then = tuple(shlex.split(filled.then.removeprefix(program)))
+    last = FilledStep("", "next", ours=(then,) if program else ())
     for step in (*filled.steps, last):
         named_nodes = [command.node for command in _native(step)]
         named_guests = [number for command in _native(step) for number in _NATIVE_GUEST.findall(command.line)]
@@ -111,7 +113,7 @@ def command_mistakes(
         made = {one.value for one in filled.settings}
         for number in named_guests if guests is not None else ():
             if number not in {*(guests or ()), *made}:
-                yield f"{step.title}: there is no guest {number}"
+                yield f"{step.title}: guest {number} does not exist"
 
 
 def _native(step: FilledStep) -> tuple[NativeCommand, ...]:
@@ -121,13 +123,13 @@ def _native(step: FilledStep) -> tuple[NativeCommand, ...]:
 def differences(one: Runbook, other: Runbook) -> Iterator[str]:
     """Yield where a translation would do something else than the runbook."""
     if _front(one) != _front(other):
-        yield f"{other.file}: its parameters, fits, unless, causes, for or next are not those of {one.name}.md"
+        yield f"{other.file}: parameters, fits, unless, causes, for or next differ from {one.name}.md"
     if len(one.steps) != len(other.steps):
-        yield f"{other.file}: it has {len(other.steps)} steps, and {one.name}.md has {len(one.steps)}"
+        yield f"{other.file}: the translation has {len(other.steps)} steps, but {one.name}.md has {len(one.steps)}"
         return
     for ours, theirs in zip(one.steps, other.steps, strict=True):
         if _deeds(ours) != _deeds(theirs):
-            yield f"{other.file}: line {theirs.title.line}: other commands or conditions than in {one.name}.md"
+            yield f"{other.file}: line {theirs.title.line}: the commands or conditions differ from {one.name}.md"
 
 
 def _front(runbook: Runbook) -> object:

@@ -5,12 +5,13 @@ from __future__ import annotations
 from pvefleet.app.known_names import known_names
 from pvefleet.app.own_commands import OwnCommands
 from pvefleet.core.errors import ExitCode, UsageError
+from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks.library_command import ENGLISH, library, named
 from pvefleet.runbooks.lint import differences, mistakes, sample_values
 from pvefleet.runbooks.report import LintReport
 
-_NO_GUESTS = "guests' numbers were not looked at: this machine knows them once it has run fab guest.list"
+_NO_GUESTS = f"VMIDs were not checked because no guest list is cached on this workstation. Run: {PROGRAM} guest.list"
 
 
 def lint(fleet: Fleet, commands: OwnCommands, name: str) -> LintReport:

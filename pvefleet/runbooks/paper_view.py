@@ -18,8 +18,9 @@ from pvefleet.runbooks.view import Say, command_line
 from pvefleet.views.translation import _, translator
 
 _HOW = _(
-    "What stands behind `NODE#` is typed as root on that node. A test prints yes or no. Skip a step if an *Only if* "
-    "says no. Stop if a *Before* says no. Repeat an *After* until it says yes; stop if it does not in time."
+    "Run each command as root on the node shown in the prompt (`NODE#`). Each test prints yes or no. Skip the step if "
+    "an *Only if* test prints no. Stop if a *Before* test prints no. Repeat an *After* test until it prints yes, and "
+    "stop if the time limit passes."
 )
 _STOP = _("Stop if a command prints an error or `STOP`: do not type the next line.")
 
@@ -51,14 +52,16 @@ def paper(report: PaperReport) -> str:
 def _copy(report: PaperReport, copy: Filled, say: Say) -> Iterator[str]:
     yield f"# {copy.title}"
     yield from _prose(copy.intro)
-    heads = ((_("When:"), copy.when), (_("At stake:"), copy.touches), (_("Takes:"), copy.takes))
+    heads = ((_("When:"), copy.when), (_("Impact:"), copy.touches), (_("Duration:"), copy.takes))
     said = [f"- **{say(label)}** {as_text(text)}" for label, text in heads]
     said += [f"- **{as_text(one.value or one.name.upper())}**: {as_text(one.about)}" for one in copy.settings]
     yield "\n".join(said)
     rows: list[tuple[str, ...]] = [(say(_("Node")), "SSH", "corosync", "BMC"), ("---",) * 4]
     rows += [tuple(map(as_text, (one.name, one.login, ", ".join(one.links), one.bmc))) for one in report.nodes]
     yield "\n".join(f"| {' | '.join(row)} |" for row in rows)
-    age = say(_("Cluster {cluster} as it was at {time}: print this anew when guests, copies or addresses change."))
+    age = say(
+        _("This page shows cluster {cluster} at {time}. Print it again when guests, replicas or addresses change.")
+    )
     yield " ".join((as_text(age.format(cluster=report.cluster, time=report.taken_at)), *map(as_text, report.notes)))
     yield f"{say(_HOW)} {say(_STOP)}"
     for step in copy.steps:
@@ -100,12 +103,12 @@ def _step(step: FilledStep, say: Say) -> Iterator[str]:
     if step.ask:
         yield _led(say(_("Decide:")), step.ask, say(_("If not, skip this step.")))
     if step.human:
-        yield _led(say(_("By hand:")), step.human)
+        yield _led(say(_("Manual action:")), step.human)
     if step.native:
-        yield _led(say(_("Type:")))
+        yield _led(say(_("Run:")))
         yield _fenced("console", map(_typed, step.native))
     if step.ours:
-        yield say(_("Where pvefleet runs, it does this step:"))
+        yield say(_("If pvefleet is available, run this instead:"))
         yield _fenced("sh", map(command_line, step.ours))
     yield from _tests(say(_("After, within {time}:")).format(time=duration(step.within)), step.after)
     yield say(_("☐ done by ………………… at ………"))

@@ -9,6 +9,7 @@ from typing import Any
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.node_name import hint_at, same_host
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import listed
 from pvefleet.runbooks.filled import Setting
 from pvefleet.runbooks.runbook import Parameter, ParameterKind, Runbook
@@ -32,7 +33,7 @@ def read_settings(typed: Sequence[str]) -> dict[str, str]:
     pairs = [text.partition("=") for text in typed]
     for name, _, value in pairs:
         if not (name and value):
-            raise UsageError(f"--set takes NAME=VALUE, not {name or value!r}", hint="for example: --set node=pve02")
+            raise UsageError(f"--set expects NAME=VALUE, not {name or value!r}", hint="for example: --set node=pve02")
     return {name: value for name, _, value in pairs}
 
 
@@ -47,7 +48,8 @@ def resolve(
     """Return every parameter's value; where there is none, its name in capitals stands in."""
     names = [one.name for one in runbook.parameters]
     for name in sorted(given.keys() - set(names)):
-        raise UsageError(f"{runbook.name} has no parameter {name}", hint=f"it has: {', '.join(names) or 'none'}")
+        hint = f"its parameters are: {', '.join(names)}" if names else "this runbook has no parameters"
+        raise UsageError(f"runbook {runbook.name} has no parameter {name}", hint=hint)
     settings, choices = [], {}
     for one in runbook.parameters:
         text = given.get(one.name) or (templates.text(one.rehearse, "plain").strip() if rehearsing else "")
@@ -70,8 +72,9 @@ def require_all(runbook: Runbook, resolved: Resolved) -> None:
         if not one.value:
             choices = resolved.choices.get(one.name, ())
             raise UsageError(
-                f"{runbook.name} needs {one.name}, {one.about}" + (f": one of {listed(choices)}" if choices else ""),
-                hint=f"--set {one.name}={choices[0] if choices else one.name.upper()}",
+                f"runbook {runbook.name} requires the parameter {one.name} ({one.about})"
+                + (f": one of {listed(choices)}" if choices else ""),
+                hint=f"add --set {one.name}={choices[0] if choices else one.name.upper()}",
             )
 
 
@@ -103,11 +106,11 @@ def _value(parameter: Parameter, text: str, values: Mapping[str, Any]) -> Any:
 def _unknown(parameter: Parameter, text: str, values: Mapping[str, Any]) -> UsageError:
     if parameter.kind is ParameterKind.NETWORK_STORAGE:
         message = f"--set {parameter.name}={text}: {text} is not a network share, so this runbook does not apply"
-        return UsageError(message, hint="fab cluster.check --only STO")
+        return UsageError(message, hint=f"check the storages: {PROGRAM} cluster.check --only STO")
     there = [str(one) for one in values.get(_AMONG.get(parameter.kind, ""), ())]
-    hint = hint_at(text, there) if parameter.kind is ParameterKind.NODE else there and f"there are: {listed(there)}"
-    what = "no number" if parameter.kind is ParameterKind.NUMBER else f"no {parameter.kind} that was seen"
-    return UsageError(f"--set {parameter.name}={text}: that is {what}", hint=hint or "")
+    hint = hint_at(text, there) if parameter.kind is ParameterKind.NODE else there and f"valid values: {listed(there)}"
+    problem = "not a number" if parameter.kind is ParameterKind.NUMBER else f"no such {parameter.kind} was found"
+    return UsageError(f"--set {parameter.name}={text}: {problem}", hint=hint or "")
 
 
 def stand_in(parameter: Parameter, values: Mapping[str, Any]) -> Any:

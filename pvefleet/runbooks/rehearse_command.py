@@ -67,7 +67,7 @@ def rehearse(fleet: Fleet, commands: OwnCommands, name: str, settings: Sequence[
     fleet.close()
     given = [f"{key}={own.get(value, value)}" for key, value in look.given.items()]
     with tempfile.TemporaryDirectory(prefix="pvefleet-rehearsal-") as folder:
-        present_aside(f"a lab like {fleet.cluster} is made on this machine; the cluster is not touched")
+        present_aside(f"starting a local lab modeled on {fleet.cluster}; no changes are made to the cluster")
         with lab_in(Path(folder), fleet.environment, commands, like.spec) as lab:
             for order in like.orders:
                 lab.order(*order)
@@ -76,7 +76,7 @@ def rehearse(fleet: Fleet, commands: OwnCommands, name: str, settings: Sequence[
         try:
             proofs_command.keep(fleet.environment, look.facts.fingerprint, file.name, proofs)
         except OSError as error:
-            present_aside(f"the drill will not know of this rehearsal: {error.strerror}")
+            present_aside(f"could not save the rehearsal's result for runbook.drill: {error.strerror}")
     return replace(report, unlike=like.unlike)
 
 
@@ -88,7 +88,8 @@ def broken(lab: RehearsalLab, name: str, settings: Sequence[str]) -> Broken:
     resolved = look.resolved(rehearsing=True)
     chosen = {*look.given, *(one.name for one in look.runbook.parameters if one.rehearse)}
     for one in (one for one in resolved.settings if one.name in chosen and not one.value):
-        raise Refused(f"this cluster has nothing to rehearse it with: {one.about}", hint=f"--set {one.name}=…")
+        message = f"cannot rehearse: this cluster has no suitable value for parameter {one.name} ({one.about})"
+        raise Refused(message, hint=f"add --set {one.name}={one.name.upper()}")
     since = lab.environment.clock()
     lab.play(resolved.templates.lines(look.runbook.lab, "native"))
     before = frozenset((one.code, one.subject) for one in look.findings)

@@ -13,10 +13,11 @@ from pvefleet.app.own_commands import OwnCommands
 from pvefleet.app.registry import view_of
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.core.errors import ExitCode, Interrupted, PvefleetError, Refused, UsageError
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine import copies
 from pvefleet.engine.codec import encode
 from pvefleet.engine.copies import Known, KnownRun
-from pvefleet.engine.journal import FORMAT, RUNBOOK, TAKEN, Header, last_epoch
+from pvefleet.engine.journal import FORMAT, RUNBOOK, TAKEN, Header, last_epoch, taken_by
 from pvefleet.engine.logbook import Logbook
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks.command import Look, looked_at
@@ -51,7 +52,7 @@ def begin(fleet: Fleet, commands: OwnCommands, look: Look, options: ChangeOption
     report = look.report(resolved)
     filled, names = report.runbook, [node.name for node in fleet.nodes]
     for mistake in command_mistakes(filled, commands.read, names):
-        raise UsageError(f"{look.runbook.file}: {mistake}", hint="nothing was run")
+        raise UsageError(f"{look.runbook.file}: {mistake}", hint="no step was run")
     site, first, own = site_of(fleet), filled.steps[:1], look.runbook.own
     gate = [one for step in first if not (step.when or step.follows) for one in step.before]
     if own:
@@ -87,7 +88,8 @@ def begin(fleet: Fleet, commands: OwnCommands, look: Look, options: ChangeOption
 
 
 def _refused(reason: str) -> Refused:
-    return Refused(f"refused, nothing was changed: {reason}", hint="fab runbook.list shows which one fits")
+    hint = f"list the runbooks that match the current faults: {PROGRAM} runbook.list"
+    return Refused(f"refused, no changes were made: {reason}", hint=hint)
 
 
 def resume(
@@ -95,23 +97,25 @@ def resume(
 ) -> RunReport:
     """Go on with a run, by its journal alone. A text that it waits for is consent, too."""
     if commands is None:
-        raise UsageError("a runbook needs all nodes", hint=f"fab run.resume {run.header.id}, or pvefleet on this node")
-    _ask(fleet, run, "Go on with", yes=options.yes or bool(options.confirm))
+        hint = f"resume the run from a workstation, or with the agent on this node: pvefleet run.resume {run.header.id}"
+        raise UsageError("cannot resume a runbook without access to the other nodes", hint=hint)
+    _ask(fleet, run, "Resume", yes=options.yes or bool(options.confirm))
     return _follow(fleet, commands, _taken_over(fleet, known, run), options, known.runs)
 
 
 def close(fleet: Fleet, known: Known, run: KnownRun, options: ChangeOptions) -> RunReport:
     """Give a run up. What its steps have done stays."""
-    _ask(fleet, run, "Give up", yes=options.yes)
+    _ask(fleet, run, "Abort", yes=options.yes)
     logbook = _taken_over(fleet, known, run)
     logbook.note("", RunState.CLEANED, f"by {logbook.site.owner}")
     report = run_report(KnownRun(run.header, tuple(logbook.entries)))
-    return replace(report, notes=("what its steps have done or set stays as it is: fab cluster.status shows it",))
+    note = f"Changes and settings of the completed steps remain in place. To review them: {PROGRAM} cluster.status"
+    return replace(report, notes=(note,))
 
 
 def _ask(fleet: Fleet, run: KnownRun, verb: str, *, yes: bool) -> None:
     header = run.header
-    question = f"{verb} run {header.id} of {header.owner} ({header.cluster}): {summary(filled_of(header))}?"
+    question = f"{verb} run {header.id}, started by {header.owner} ({header.cluster}): {summary(filled_of(header))}?"
     consent(question, yes=yes, environment=fleet.environment)
 
 
@@ -128,7 +132,7 @@ def _follow(
     around = AtWork(fleet, commands, logbook, filled, options, others)
     try:
         with copies.at_work(logbook.site.folder, header.id):
-            logbook.note("", TAKEN, f"{RunState.DONE} by {around.who}")
+            logbook.note("", TAKEN, taken_by(RunState.DONE, around.who))
             around.tell("begun", summary=summary(filled))
             now = Follower(filled.steps, past, around, options.confirm).follow()
             logbook.note("", now)
@@ -136,7 +140,9 @@ def _follow(
     except KeyboardInterrupt as error:
         with suppress(PvefleetError, KeyboardInterrupt):
             logbook.note("", RunState.PAUSED, "interrupted")
-        raise Interrupted(f"interrupted: run {header.id} is open", hint=f"fab run.resume {header.id}") from error
+        hint = f"resume the run: {PROGRAM} run.resume {header.id}"
+        raise Interrupted(f"run {header.id} was interrupted", hint=hint) from error
     report = run_report(KnownRun(header, tuple(logbook.entries)))
     alone = not logbook.held_by and now is not RunState.DONE
-    return replace(report, notes=("no node has its journal: only this machine can go on with it",) if alone else ())
+    note = "No node has a copy of the run journal, so the run can be resumed only from this workstation."
+    return replace(report, notes=(note,) if alone else ())

@@ -8,13 +8,13 @@ from collections.abc import Iterator
 
 from pvefleet.cluster.run import CLOSED, PASSED, RunReport, RunState, RunStep
 from pvefleet.core.errors import NotUnderstood
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine.codec import decode
 from pvefleet.engine.copies import KnownRun
 from pvefleet.engine.drive import Phase
-from pvefleet.engine.journal import Header, state
+from pvefleet.engine.journal import Entry, Header, state
 from pvefleet.engine.shown import WAITING
 from pvefleet.runbooks.filled import Filled, FilledStep
-from pvefleet.runbooks.following import WAITS
 from pvefleet.runbooks.plain_text import plain
 
 
@@ -24,31 +24,28 @@ def filled_of(header: Header) -> Filled:
         return decode(Filled, json.loads(header.premise))
     except ValueError as error:
         raise NotUnderstood(
-            f"run {header.id}: {error}", hint="go on with the version of pvefleet that started it"
+            f"run {header.id}: {error}", hint="resume the run with the version of pvefleet that started it"
         ) from error
 
 
 def summary(filled: Filled) -> str:
     """Return what it does, as every run says it."""
     about = "".join(f", {one.name} {one.value}" for one in filled.settings[:1])
-    return f"follow runbook {filled.name}{about}"
+    return f"run runbook {filled.name}{about}"
 
 
 def run_report(run: KnownRun) -> RunReport:
     """Return what has become of each step, who ticked it off, and how the run goes on."""
     header, filled, now = run.header, filled_of(run.header), state(run.entries)
     last = {one.step: one for one in run.entries if one.step and one.phase != Phase.RESULT}
-    steps = tuple(
-        RunStep(step.id, plain(step.title), *((one.phase, one.why, one.at) if one else (WAITING, "", "")))
-        for step in filled.steps
-        for one in (last.get(step.id),)
-    )
+    steps = tuple(_step(step, last.get(step.id)) for step in filled.steps)
     at = next(
         ((step, shown) for step, shown in zip(filled.steps, steps, strict=True) if shown.phase not in PASSED), None
     )
     ways: tuple[str, ...] = (filled.then,) if now is RunState.DONE and filled.then else ()
     if now not in CLOSED:
-        ways = (f"give it up, and keep what was done: fab run.clean --run {header.id}", *_ways(header.id, at))
+        abort = f"To abort the run and keep its changes: {PROGRAM} run.clean --run {header.id}"
+        ways = (abort, *_ways(header.id, at))
     return RunReport(
         id=header.id,
         cluster=header.cluster,
@@ -63,16 +60,22 @@ def run_report(run: KnownRun) -> RunReport:
     )
 
 
+def _step(step: FilledStep, entry: Entry | None) -> RunStep:
+    if entry is None:
+        return RunStep(step.id, plain(step.title), WAITING, "", "")
+    return RunStep(step.id, plain(step.title), entry.phase, entry.reason, entry.at, awaits=entry.awaits)
+
+
 def awaited(step: RunStep) -> str:
-    """Return the text that a step waits for; empty for none."""
-    return step.why.removeprefix(WAITS) if step.phase == Phase.PAUSED and step.why.startswith(WAITS) else ""
+    """Return the ``--confirm`` text that a paused step waits for, or an empty string."""
+    return step.awaits
 
 
 def _ways(run: str, at: tuple[FilledStep, RunStep] | None) -> Iterator[str]:
     """Yield how it can go on from the step at which it stands, the likeliest last."""
 
     def resume(text: str = "") -> str:
-        return f"fab run.resume {run}" + (f" --confirm {shlex.quote(text)}" if text else "")
+        return f"{PROGRAM} run.resume {run}" + (f" --confirm {shlex.quote(text)}" if text else "")
 
     if at is None:
         yield resume()
@@ -84,5 +87,5 @@ def _ways(run: str, at: tuple[FilledStep, RunStep] | None) -> Iterator[str]:
     elif text == f"{step.id} done":
         yield plain(step.human)
     elif shown.phase in (Phase.REFUSED, Phase.STUCK):
-        yield f"if you have done step {step.id} by hand: {resume(f'{step.id} done')}"
+        yield f"If you have completed step {step.id} manually: {resume(f'{step.id} done')}"
     yield resume(text)

@@ -19,7 +19,7 @@ from pvefleet.views.console import console as console_on
 from pvefleet.views.console import print_led
 from pvefleet.views.present import print_event
 from pvefleet.views.prompt import ask_text, ask_yes
-from pvefleet.views.run import phase_words
+from pvefleet.views.run import FAILED, phase_words
 from pvefleet.views.translation import _, translator
 from pvefleet.views.untrusted_text import cleaned, one_line
 
@@ -33,20 +33,22 @@ def _console() -> Iterator[Console]:
         yield console_on(sys.stderr)
 
 
-def tell(event: RunEvent, as_json: bool) -> None:
-    """Print what happens."""
+def tell(event: RunEvent, as_json: bool, *, introduced: bool = False) -> None:
+    """Print an event. If its step was *introduced* by :func:`show`, the result does not repeat the step's title."""
     with _console() as console:
         if as_json:
             print_event(event)
             return
         event, place = cleaned(event), f"[step {event.number}/{event.count}] "
         if event.event == "begun":
-            console.print(Text(f"run {event.run} begun: {event.summary}"))
+            console.print(Text(f"run {event.run} started"))
         elif event.event == "waiting":
-            print_led(place, "", Text(f"waiting at most {duration(event.left or 0)}: {event.why}", "unseen"), console)
+            print_led(place, "", Text(f"waiting up to {duration(event.left or 0)}: {event.why}", "unseen"), console)
         elif event.event == "step" and event.phase != Phase.INTENT:
-            said = Text.assemble(phase_words(event.phase), f": {event.title}", event.why and f" ({event.why})")
-            print_led(place, "", said, console)
+            # The summary, which follows at once, gives the reason for a failure.
+            why = "" if event.phase in FAILED or not event.why else f" ({event.why})"
+            result = Text.assemble(phase_words(event.phase), "" if introduced else f": {event.title}", why)
+            print_led(place, "", result, console)
 
 
 def show(step: FilledStep, filled: Filled) -> None:
@@ -72,7 +74,7 @@ def printed(lines: Sequence[str]) -> None:
 
 def decide(question: str, language: str) -> bool | None:
     """Ask until the answer is yes, no, or none."""
-    choices = translator(language)(_("[yes/no; Enter alone pauses the run]"))
+    choices = translator(language)(_("[yes/no, or Enter to pause the run]"))
     while (answer := ask_text(f"{plain(question)} {choices} ").lower()) and answer not in _ANSWERS:
         continue
     return _ANSWERS.get(answer)
@@ -80,7 +82,7 @@ def decide(question: str, language: str) -> bool | None:
 
 def tick(language: str) -> bool:
     """Ask until a person says that a step is done, or says nothing."""
-    question = translator(language)(_("Type 'done' once it is; Enter alone pauses the run:"))
+    question = translator(language)(_("Type 'done' when finished, or press Enter to pause the run:"))
     while (answer := ask_text(f"{question} ").lower()) not in ("done", "fait", ""):
         continue
     return bool(answer)
@@ -89,4 +91,4 @@ def tick(language: str) -> bool:
 def agreed(step: FilledStep, language: str) -> bool:
     """Ask whether the native commands that were shown may be run."""
     nodes = ", ".join(dict.fromkeys(one.node for one in step.native))
-    return ask_yes(translator(language)(_("Run this on {nodes}?")).format(nodes=nodes))
+    return ask_yes(translator(language)(_("Run these commands on {nodes}?")).format(nodes=nodes))

@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from pvefleet.core.errors import UsageError
+from pvefleet.core.program import PROGRAM
 
 WITHIN = 120.0
 """Seconds that a step's native commands, and what must hold after it, have each unless it says otherwise."""
@@ -15,7 +16,8 @@ class RunbookError(UsageError):
     """A runbook is not written as docs/runbooks.md says; the message has its file and line."""
 
     def __init__(self, file: str, line: int, what: str, *, hint: str = "") -> None:
-        super().__init__(f"{file}: line {line}: {what}", hint=hint or "docs/runbooks.md has the grammar")
+        hint = hint or f"for a summary of the runbook syntax: {PROGRAM} --help runbook.lint"
+        super().__init__(f"{file}: line {line}: {what}", hint=hint)
         self.file, self.line, self.what = file, line, what
 
 

@@ -69,7 +69,7 @@ def _quoted(words: str, contexts: Sequence[str], line: str) -> str:
         return words
     if interpreter := _INTERPRETER.search(template):
         if not _PLAIN.fullmatch(text):
-            raise ValueError(f"the value {text!r} stands inside quotes, where {interpreter[0]} could run it as code")
+            raise ValueError(f"the value {text!r} is inside quotes, where {interpreter[0]} could run it as code")
         if contexts[-1] == _DOUBLE and interpreter[0].endswith("sh"):
             return words  # These quotes are for the inner shell.
     return text.replace("'", "'\\''") if contexts[-1] == _SINGLE else f'"{shlex.quote(text)}"'

@@ -16,13 +16,13 @@ from pvefleet.engine.acceptance import SLOW_SOURCE_CODES
 from pvefleet.engine.copies import KnownRun
 from pvefleet.engine.drive import Phase
 from pvefleet.engine.guard import LANGUAGE
-from pvefleet.engine.journal import TAKEN, state
+from pvefleet.engine.journal import TAKEN, awaiting, state
 from pvefleet.engine.logbook import Logbook
 from pvefleet.engine.site import Site
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks import run_view
 from pvefleet.runbooks.filled import Condition, Filled, FilledStep
-from pvefleet.runbooks.following import WAITS, Outcome, Unmet
+from pvefleet.runbooks.following import Outcome, Unmet
 from pvefleet.runbooks.plain_text import plain
 from pvefleet.runbooks.view import command_line
 
@@ -71,6 +71,7 @@ class AtWork:
     filled: Filled
     options: ChangeOptions
     others: Sequence[KnownRun]
+    _shown: FilledStep | None = None
 
     @property
     def who(self) -> str:
@@ -86,16 +87,18 @@ class AtWork:
         """Show what happens."""
         about: dict[str, Any] = {"step": step.id, "title": plain(step.title), "number": int(step.id)} if step else {}
         at, count = self.fleet.environment.timestamp(), len(self.filled.steps)
-        run_view.tell(RunEvent(event, self.logbook.header.id, at, count=count, **about, **said), self.options.as_json)
+        details = RunEvent(event, self.logbook.header.id, at, count=count, **about, **said)
+        run_view.tell(details, self.options.as_json, introduced=step is self._shown)
 
     def note(self, step: FilledStep, phase: str, why: str = "") -> None:
         """Journal something, and show it."""
-        self.logbook.note(step.id, phase, why)
+        entry = self.logbook.note(step.id, phase, why)
         if phase != Phase.RESULT:
-            self.tell("step", step, phase=str(phase), why=why)
+            self.tell("step", step, phase=str(phase), why=entry.reason)
 
     def show(self, step: FilledStep) -> None:
         """Tell the operator what comes now."""
+        self._shown = step
         run_view.show(step, self.filled)
 
     def unmet(self, step: FilledStep, conditions: Sequence[Condition], seconds: float) -> Unmet | None:
@@ -136,10 +139,11 @@ class AtWork:
         except NodeError as error:
             # The last one may take the connection along. Then the cluster has to show that the step is done.
             proven = step.after and number == len(step.native) - 1
-            return Outcome(Phase.DONE) if proven else Outcome(Phase.STUCK, f"its outcome is unknown: {error.message}")
+            unknown = f"the outcome of the command is unknown: {error.message}"
+            return Outcome(Phase.DONE) if proven else Outcome(Phase.STUCK, unknown)
         run_view.printed(said)
         if status:
-            why = "it did not end in time" if status == _NO_ANSWER else failure_words.reason(said) or "it has failed"
+            why = "timed out" if status == _NO_ANSWER else failure_words.reason(said) or "failed"
             return Outcome(Phase.STUCK, f"{command}: {why} (exit {status})")
         return Outcome(Phase.DONE)
 
@@ -167,9 +171,9 @@ class AtWork:
         if code == ExitCode.REFUSED and {"plan", "confirm"} <= takes.keys() and not self.fleet.environment.interactive:
             plan = self.commands.ask(self.fleet, (words[0], "--plan", *words[1:]))
             if plan.get("exit_code") == ExitCode.OK and (text := plan.get("confirmation")) not in (None, "", confirm):
-                return Outcome(Phase.PAUSED, f"{WAITS}{text}")
+                return Outcome(Phase.PAUSED, awaiting(str(text)))
         phase = Phase.REFUSED if code in _NOT_BEGUN else Phase.STUCK
-        return Outcome(phase, f"{command_line(words)} has ended with {code}")
+        return Outcome(phase, f"{command_line(words)} failed with exit code {code}")
 
     def _begun_by(self, step: FilledStep) -> list[KnownRun]:
         """Return the changes that earlier attempts at a step have begun: on their machines, while it was under way."""
@@ -181,7 +185,7 @@ class AtWork:
                 found += [one for one in theirs if since <= one.header.started <= entry.at and one not in found]
                 since = ""
             if entry.phase == TAKEN:
-                owner = entry.why.partition(" by ")[2]
+                owner = entry.owner
             elif (entry.step, entry.phase) == (step.id, Phase.INTENT):
                 since = entry.at
         return found

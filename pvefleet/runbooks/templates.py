@@ -63,7 +63,7 @@ def _environment(form: str) -> LimitedEnvironment:
 
 def _finished(form: str, value: Any) -> str:
     if value is None:
-        raise TemplateError("a value that it names is none")
+        raise TemplateError("a value in the template is none")
     text = _FORMS[form](template_limits.charged(value))
     charge(len(text), operations=0)
     return text

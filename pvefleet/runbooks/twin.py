@@ -15,6 +15,7 @@ from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import conf_of_record, membership
 from pvefleet.cluster.status import GuestState
 from pvefleet.core.errors import Refused
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.replication_cover import is_shared
@@ -32,8 +33,8 @@ _DISK = re.compile(r"(?:ide|sata|scsi|virtio|mp)[0-9]+|rootfs")
 _KEPT = ("onboot", "startup")
 _TEMPLATE = "local:vztmpl/lab.tar.zst"
 _ALWAYS = (
-    "guests are small and boot at once, disks are empty, and HA's waits are a quarter of the genuine ones",
-    "addresses and host keys are the lab's, and each node has a BMC",
+    "guests are small and boot immediately, disks are empty, and HA timeouts are a quarter of the real ones",
+    "the lab has its own addresses and host keys, and every node has a BMC",
 )
 # The scheduler may be at it already; and the nodes put their host keys into /etc/pve by themselves.
 _COPY = "for try in $(seq 60); do pvesr run --id {job} && exit; sleep 1; done; exit 1"
@@ -52,7 +53,8 @@ def twin(facts: ClusterFacts) -> Twin:
     """Return the lab for a cluster as it would be with all of its nodes up; the facts are those of a runbook."""
     record, replication = conf_of_record(facts), view(facts)
     if record is None or replication.storages is None:
-        raise Refused("no node has said what the cluster is like", hint="fab cluster.status")
+        message = "cannot build the lab: corosync.conf or storage.cfg could not be read from any node"
+        raise Refused(message, hint=f"check the cluster: {PROGRAM} cluster.status")
     own = {node.name: node.pve_name for node in facts.nodes}
     own = {peer.name: own.get(peer.name, peer.name) for peer in membership(facts).peers}
     first, links = next(iter(own.values())), len({link for one in record.conf.nodes for link, _ in one.addresses})
@@ -75,7 +77,7 @@ def twin(facts: ClusterFacts) -> Twin:
     oldest = min((release(node)[:2] for node in facts.seen if release(node)), default=(9, 2))
     pve = "8" if oldest < (9,) else "9.0" if oldest < (9, 2) else "9.2"
     spec = {"nodes": len(own), "names": list(own.values()), "cluster": facts.cluster, "links": min(links, _LINKS)}
-    unlike = [*_ALWAYS, *([f"it has {_LINKS} of the {links} links"] if links > _LINKS else [])]
+    unlike = [*_ALWAYS, *([f"the lab has {_LINKS} corosync links instead of {links}"] if links > _LINKS else [])]
     unlike += ["each node has one vote"] if any(one.votes != 1 for one in record.conf.nodes) else []
     return Twin(spec | {"pve": pve, "guests": 0, "token": TOKEN}, tuple(orders), tuple(unlike))
 

@@ -53,7 +53,7 @@ def placement_failures(facts: ClusterFacts) -> Iterator[_Failure]:
     for node in facts.nodes:
         if not node.read:
             if node.error and members.seen_by(node.name):
-                yield node.name, f"{node.name} is a cluster member but was not read: {node.error.message}"
+                yield node.name, f"{node.name} is a cluster member but could not be read: {node.error.message}"
             continue
         yield from _failed(node, (node.quorum, node.pmxcfs, node.guests_owned, node.version), _NO_ANSWER)
         if node.quorum.value and node.quorum.value.quorate:

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from rich.console import Console
 from rich.text import Text
 
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import count, duration
 from pvefleet.runbooks.filled import Condition, FilledStep
 from pvefleet.runbooks.plain_text import plain, spans
@@ -28,18 +29,18 @@ def print_list(report: RunbookListReport, console: Console) -> None:
     for one in fitting:
         print_led(f"{one.name}: ", "title", Text(one.when), console)
         more = f", and {len(one.fits) - 1} more" if one.fits[1:] else ""
-        print_led("  fits: ", "warn", Text(f"{one.fits[0]}{more}"), console)
+        print_led("  matches: ", "warn", Text(f"{one.fits[0]}{more}"), console)
         print_led("  ", "", Text(one.command, "hint"), console)
     others = [one for one in report.runbooks if not one.fits]
     if fitting:
         # What fits stays on the screen.
         console.print()
-        print_led("others: ", "title", Text(", ".join(one.name for one in others), "unseen"), console)
+        print_led("other runbooks: ", "title", Text(", ".join(one.name for one in others), "unseen"), console)
     else:
         rows: list[list[Cell]] = [[one.name, one.takes, one.when] for one in others]
-        print_rows([Column("RUNBOOK"), Column("TAKES", gives=1, drops=True), Column("WHEN")], rows, console)
+        print_rows([Column("RUNBOOK"), Column("DURATION", gives=1, drops=True), Column("WHEN")], rows, console)
     for line in report.unreadable:
-        print_led("not read: ", "bad", Text(line), console)
+        print_led("invalid runbook: ", "bad", Text(line), console)
 
 
 def marked(text: str, style: str = "") -> Text:
@@ -49,7 +50,7 @@ def marked(text: str, style: str = "") -> Text:
 
 def command_line(words: Sequence[str]) -> str:
     """Return a command of ours as it is typed."""
-    return f"fab {shlex.join(words)}"
+    return f"{PROGRAM} {shlex.join(words)}"
 
 
 def _print_prose(prose: Sequence[str], lead: str, console: Console) -> None:
@@ -86,7 +87,7 @@ def print_step(step: FilledStep, lead: str, console: Console, say: Say, *, whole
     if step.ask and whole:
         line(_("Decide:"), marked(step.ask), "warn")
     if step.human:
-        line(_("By hand:"), marked(step.human), "warn")
+        line(_("Manual action:"), marked(step.human), "warn")
     # Commands are for pasting: they stay on one line.
     for words in step.ours if whole else ():
         console.print(Text(f"{_IN}$ {command_line(words)}", "hint"), soft_wrap=True)
@@ -101,16 +102,16 @@ def print_runbook(report: RunbookReport, console: Console) -> None:
     say = translator(runbook.language)
     console.print(Text.assemble(marked(runbook.title, "title"), f" ({report.cluster})"))
     if report.file:
-        console.print(Text(f"not a shipped runbook: {report.file}", "warn"), soft_wrap=True)
+        console.print(Text(f"custom runbook: {report.file}", "warn"), soft_wrap=True)
     _print_prose(runbook.intro, "", console)
-    for label, text in ((_("When:"), runbook.when), (_("At stake:"), runbook.touches), (_("Takes:"), runbook.takes)):
+    for label, text in ((_("When:"), runbook.when), (_("Impact:"), runbook.touches), (_("Duration:"), runbook.takes)):
         print_led(f"{say(label)} ", "title", Text(text), console)
     for one in runbook.settings:
         print_led(f"{one.name} = {one.value or one.name.upper()}: ", "title", Text(one.about), console)
     for step in runbook.steps:
         if report.brief:
             perhaps = say(_(" (if needed)")) if step.when or step.follows or step.ask else ""
-            by_hand = say(_(" (by hand)")) if step.human else ""
+            by_hand = say(_(" (manual)")) if step.human else ""
             print_led(
                 f"{step.id:>4}. ", "title", Text.assemble(plain(step.title), (by_hand + perhaps, "unseen")), console
             )
@@ -119,7 +120,7 @@ def print_runbook(report: RunbookReport, console: Console) -> None:
             print_step(step, f"{step.id}. ", console, say, whole=True, tests=bool(report.file))
     console.print()
     for finding in report.findings:
-        print_led("fits: ", "warn", Text(finding.message), console)
+        print_led("matches: ", "warn", Text(finding.message), console)
     for note in report.notes:
         print_led("note: ", "warn", Text(note), console)
     if report.refusal:
@@ -134,9 +135,11 @@ def print_lint(report: LintReport, console: Console) -> None:
         console.print(Text(mistake), soft_wrap=True)
     for note in report.notes:
         print_led("note: ", "warn", Text(note), console)
-    found = count(len(report.mistakes), "mistake") if report.mistakes else "no mistake"
+    found = count(len(report.mistakes), "error") if report.mistakes else "no errors"
     console.print(
-        Text(f"{count(report.files, 'file')} for {report.cluster}: {found}", "bad" if report.mistakes else "good")
+        Text(
+            f"checked {count(report.files, 'file')} for {report.cluster}: {found}", "bad" if report.mistakes else "good"
+        )
     )
 
 
@@ -146,12 +149,13 @@ def print_rehearsal(report: RehearsalReport, console: Console) -> None:
         [str(number), "" if one.seconds is None else duration(one.seconds), phase_words(one.phase), one.title]
         for number, one in enumerate(report.steps, 1)
     ]
-    print_rows([Column("", right=True), Column("TOOK", right=True), Column("RESULT"), Column("STEP")], rows, console)
+    columns = [Column("", right=True), Column("DURATION", right=True), Column("RESULT"), Column("STEP")]
+    print_rows(columns, rows, console)
     for line in report.unlike:
-        print_led("unlike the cluster: ", "unseen", Text(line, "unseen"), console)
+        print_led("lab difference: ", "unseen", Text(line, "unseen"), console)
     print_findings(report.findings, console, well="")
     for one in (one for one in report.steps if one.phase in FAILED):
         print_led(f"{phase_words(one.phase)[0]}: ", "bad", Text(f"{one.title}: {one.why}"), console)
     what = " ".join((report.runbook, *report.settings))
-    word, style = ("not proven: ", "bad") if report.exit_code else ("proven: ", "good")
-    print_led(word, style, Text(f"{what}, in {duration(report.seconds)} on a lab like {report.cluster}"), console)
+    word, style = ("rehearsal failed: ", "bad") if report.exit_code else ("rehearsal passed: ", "good")
+    print_led(word, style, Text(f"{what}, in {duration(report.seconds)} on a lab modeled on {report.cluster}"), console)
