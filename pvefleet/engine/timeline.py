@@ -25,7 +25,7 @@ def spans(entries: Sequence[Entry], titles: Mapping[str, str], began: int) -> It
             under_way.setdefault(entry.step, (min(before, at), at))
         elif entry.step:
             begun, acted = under_way.pop(entry.step, (min(before, at), None))
-            yield Span(entry.step, titles.get(entry.step, entry.step), begun, acted, at, entry.phase, entry.why)
+            yield Span(entry.step, titles.get(entry.step, entry.step), begun, acted, at, entry.phase, entry.reason)
         before = at
     for step, (begun, acted) in under_way.items():
         yield Span(step, titles.get(step, step), begun, acted, max(before, acted), Phase.INTENT.value, "")

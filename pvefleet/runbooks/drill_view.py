@@ -1,6 +1,9 @@
-"""A drill: a line for each guest, or the same with its age as a bar."""
+"""The recovery drill as a table on the terminal, and as an HTML page."""
 
 from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass
 
 from rich.console import Console
 from rich.text import Text
@@ -11,54 +14,117 @@ from pvefleet.views.findings import print_findings
 from pvefleet.views.headline import headline
 from pvefleet.views.rows import Cell, Column, print_rows
 
-_WAYS = {Way.HA: ("HA", ""), Way.NONE: ("nothing", "bad"), Way.UNKNOWN: ("?", "warn")}
-_LEGEND = "TAKES is from the loss until the start, without people's time: ~ is estimated, the others were rehearsed."
-_COLUMNS = (
-    *(Column("GUEST", gives=1), Column("ON"), Column("BY"), Column("TO")),
-    *(Column("AGE", right=True), Column("TAKES", right=True), Column("PROVEN")),
-    Column("WHAT WOULD STOP IT", gives=2, below=True),
+_METHODS = {Way.HA: ("HA", ""), Way.NONE: ("NONE", "bad"), Way.UNKNOWN: ("unknown", "warn")}
+_LEGEND = (
+    "RPO: data that would be lost (age of the replica or backup; 0 on shared storage).",
+    "RTO: time from failure to guest start, excluding operator response. ~ is an estimate; other times were rehearsed.",
 )
+_COLUMNS = (
+    *(Column("GUEST", gives=1), Column("NODE"), Column("RECOVERY"), Column("TARGET")),
+    *(Column("RPO", right=True), Column("RTO", right=True), Column("TESTED")),
+    Column("BLOCKERS", gives=2, below=True),
+)
+_TOTALS = (("bad", "unprotected"), ("warn", "at risk"), ("unseen", "unknown"), ("good", "recoverable"))
+"""The style and the label of each group of guests, in the order of the page's table."""
 
 
-def _cells(guest: GuestDrill, rpo: float | None) -> list[Cell]:
+@dataclass(frozen=True, slots=True)
+class _Measure:
+    """A guest's RPO or RTO.
+
+    Attributes:
+        share: the value divided by the objective; None if there is no value or no objective.
+        unbounded: True if the guest cannot be recovered.
+    """
+
+    text: str
+    style: str = ""
+    share: float | None = None
+    unbounded: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class _Row:
+    guest: GuestDrill
+    method: tuple[str, str]
+    rpo: _Measure
+    rto: _Measure
+
+    @property
+    def style(self) -> str:
+        if self.guest.way in (Way.NONE, Way.UNKNOWN):
+            return "bad" if self.guest.way is Way.NONE else "unseen"
+        missed = any((measure.share or 0) > 1 for measure in (self.rpo, self.rto))
+        return "warn" if missed or self.guest.obstacles else "good"
+
+
+def _measure(text: str, seconds: int, objective: float | None) -> _Measure:
+    if not objective:
+        return _Measure(text)
+    share = seconds / objective
+    return _Measure(text, "bad" if share > 2 else "warn" if share > 1 else "good", share)
+
+
+def _row(guest: GuestDrill, report: DrillReport) -> _Row:
+    method = _METHODS.get(guest.way, (guest.way.value, ""))
+    if guest.way is Way.NONE:
+        return _Row(guest, method, _Measure("all data", "bad", unbounded=True), _Measure("-"))
     age, seconds = guest.age_seconds, guest.recovery_seconds
-    style = "" if age is None or rpo is None else "bad" if age > 2 * rpo else "warn" if age > rpo else "good"
+    rpo = rto = _Measure("?", "unseen")
+    if age is not None and age >= 0:
+        rpo = _measure("0" if guest.moment is None else span(age), age, report.rpo_seconds)
+    if seconds is not None:
+        rto = _measure(f"{'' if guest.measured else '~'}{duration(seconds)}", seconds, report.rto_seconds)
+    return _Row(guest, method, rpo, rto)
+
+
+def _cells(row: _Row) -> list[Cell]:
+    guest = row.guest
     return [
         f"{guest.vmid} {guest.name}".rstrip(),
         guest.node,
-        _WAYS.get(guest.way, (guest.way.value, "")),
+        row.method,
         guest.target or "-",
-        ("-" if age is None else "shared" if guest.moment is None else span(age) if age >= 0 else "?", style),
-        "-" if seconds is None else f"{'' if guest.measured else '~'}{duration(seconds)}",
+        (row.rpo.text, row.rpo.style),
+        (row.rto.text, row.rto.style),
         guest.proven_at[:10] or "never",
         ("; ".join(guest.obstacles), "warn"),
     ]
 
 
 def _objectives(report: DrillReport) -> str:
-    rpo = f"lose at most {span(report.rpo_seconds)}" if report.rpo_seconds else "no rpo_seconds in hosts.toml"
-    rto = f"run again within {span(report.rto_seconds)}" if report.rto_seconds else "no rto_seconds in hosts.toml"
-    return f"Objectives: {rpo}; {rto}."
+    if not report.rpo_seconds and not report.rto_seconds:
+        return "No objectives are set (rpo_seconds and rto_seconds in hosts.toml)."
+    rpo = span(report.rpo_seconds) if report.rpo_seconds else "not set (rpo_seconds in hosts.toml)"
+    rto = span(report.rto_seconds) if report.rto_seconds else "not set (rto_seconds in hosts.toml)"
+    return f"Objectives: RPO {rpo}, RTO {rto}."
 
 
 def print_drill(report: DrillReport, console: Console) -> None:
-    """Print the objectives, the guests, and what is missed."""
+    """Print the objectives, the guests and the findings."""
     console.print(Text(_objectives(report)))
     if report.guests:
-        print_rows(_COLUMNS, [_cells(one, report.rpo_seconds) for one in report.guests], console)
-        console.print(Text(_LEGEND, "unseen"))
+        print_rows(_COLUMNS, [_cells(_row(guest, report)) for guest in report.guests], console)
+        for line in _LEGEND:
+            console.print(Text(line, "unseen"))
     else:
-        console.print(Text("No guest was seen there.", "unseen"))
+        console.print(Text("No guests were found.", "unseen"))
     if report.findings:
         console.print()
     print_findings(report.findings, console, well="")
 
 
 def drill_page(report: DrillReport) -> str:
-    """Return the same as a page."""
+    """Return the drill as an HTML page. Unprotected guests come first."""
     from pvefleet.views.page import page
 
-    longest = max([1, 1.25 * (report.rpo_seconds or 0), *(one.age_seconds or 0 for one in report.guests)])
-    rows = [(one, _cells(one, report.rpo_seconds)) for one in report.guests]
-    words = {"objectives": _objectives(report), "legend": _LEGEND}
-    return page("drill.html", report=report, head=headline(report), rows=rows, whole=longest, **words)
+    order = [style for style, _ in _TOTALS]
+    rows = sorted((_row(guest, report) for guest in report.guests), key=lambda row: order.index(row.style))
+    counts = Counter(row.style for row in rows)
+    totals = [
+        (f"{'guest' if counts[style] == 1 else 'guests'} {label}", style, counts[style])
+        for style, label in _TOTALS
+        if counts[style]
+    ]
+    texts = {"objectives": _objectives(report), "legend": _LEGEND}
+    return page("drill.html", report=report, head=headline(report), rows=rows, totals=totals, **texts)

@@ -1,17 +1,23 @@
-"""Pages: a template of pages/ filled in. Each is one file that asks no server for anything; all text stays text."""
+"""HTML pages, rendered from the templates in pages/. Each page is one self-contained file, and all data is escaped."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from importlib.resources import files
+from itertools import pairwise
 from typing import Any
 
 from jinja2 import Environment, FunctionLoader, StrictUndefined
+from rich.text import Text
 
-from pvefleet.core.words import duration, span
+from pvefleet.core.finding import Finding, fix_parts
+from pvefleet.core.release import VERSION
+from pvefleet.core.words import duration
+from pvefleet.views.alike import told
 
 
 def page(template: str, **values: Any) -> str:
-    """Return the page that a template makes of *values*."""
+    """Render *template* with *values*."""
     pages = files("pvefleet.views") / "pages"
     environment = Environment(
         loader=FunctionLoader(lambda name: (pages / name).read_text(encoding="utf-8")),
@@ -21,5 +27,23 @@ def page(template: str, **values: Any) -> str:
         lstrip_blocks=True,
         keep_trailing_newline=True,
     )
-    environment.filters |= {"span": span, "duration": duration}
-    return environment.get_template(template).render(values)
+    environment.filters |= {
+        "duration": duration,
+        "fix_parts": fix_parts,
+        "grouped": _grouped,
+        "styled_parts": _styled_parts,
+    }
+    return environment.get_template(template).render(values, version=VERSION)
+
+
+def _grouped(findings: Sequence[Finding]) -> list[Finding]:
+    """Merge similar findings, as the terminal does."""
+    return [group.finding for group in told(findings)]
+
+
+def _styled_parts(text: Text) -> Iterator[tuple[str, str]]:
+    """Yield the parts of a terminal text with their styles. The pages use the style names as CSS classes."""
+    edges = sorted({0, len(text), *(edge for span in text.spans for edge in (span.start, span.end))})
+    for start, end in pairwise(edges):
+        styles = [text.style, *(span.style for span in text.spans if span.start <= start < span.end)]
+        yield text.plain[start:end], str(styles[-1])

@@ -1,4 +1,4 @@
-"""A run along the time: as rows, and as a picture."""
+"""The timeline of a run as a table on the terminal, and as an HTML page."""
 
 from __future__ import annotations
 
@@ -7,58 +7,90 @@ from itertools import zip_longest
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.cluster.timeline import QuorumSpell, TimelineReport
+from pvefleet.cluster.run import RunState
+from pvefleet.cluster.timeline import QuorumSpell, Span, TimelineReport
 from pvefleet.core.words import count, duration
-from pvefleet.views.console import print_led
+from pvefleet.views.console import print_led, split_command
 from pvefleet.views.rows import Cell, Column, print_rows
 from pvefleet.views.run import phase_words
 
-_QUORUM = {True: ("quorum", "good"), False: ("no quorum", "bad"), None: ("no corosync", "warn")}
+_QUORUM = {True: ("quorate", "good"), False: ("not quorate", "bad"), None: ("corosync stopped", "hint")}
+_RUN_STYLES = {RunState.DONE: "good", RunState.STUCK: "bad", RunState.PARTLY: "bad"}
+_RUNBOOK = "runbook.run"
 
 
 def print_timeline(report: TimelineReport, console: Console) -> None:
-    """Print each step with its times, then each node's quorum."""
+    """Print each step with its start and duration, then the quorum history of each node."""
     run = report.run
     console.print(Text(f"{run.state.words}: {run.summary or run.procedure} ({run.cluster})", "title"))
-    console.print(Text(f"run {run.id} by {run.owner}, {run.started}, {duration(report.seconds)}"))
+    console.print(Text(f"run {run.id}, started by {run.owner}, {run.started}, {duration(report.seconds)} in total"))
     rows: list[list[Cell]] = [
-        [
-            duration(one.begun),
-            duration((one.ended if one.acted is None else one.acted) - one.begun),
-            "" if one.acted is None else duration(one.ended - one.acted),
-            phase_words(one.phase),
-            one.title,
-        ]
-        for one in report.spans
+        [duration(_start(step)), duration(step.ended - _start(step)), _result(step, report), step.title]
+        for step in report.spans
     ]
-    times = [Column(name, right=True) for name in ("AT", "GATE", "TOOK")]
+    times = [Column(name, right=True) for name in ("START", "DURATION")]
     print_rows([*times, Column("RESULT"), Column("STEP")], rows, console)
     for node in report.quorum:
-        said = [Text(f"from {duration(one.since)} {_words(one)}", _style(one)) for one in node.spells]
-        print_led(f"{node.node}: ", "title", Text("; ").join(said) or Text("quorum was not seen", "unseen"), console)
+        periods = [
+            Text(f"from {duration(spell.since)} {_label(spell)}", _style(spell, report)) for spell in node.spells
+        ]
+        history = Text("; ").join(periods) or Text("quorum history unknown", "unseen")
+        print_led(f"{node.node}: ", "title", history, console)
 
 
-def _style(spell: QuorumSpell) -> str:
-    return "unseen" if spell.members is None else _QUORUM[spell.quorate][1]
+def _start(step: Span) -> int:
+    """Return when the step's action started, or when its pre-check started if the action never ran."""
+    return step.begun if step.acted is None else step.acted
 
 
-def _words(spell: QuorumSpell) -> str:
+def _result(step: Span, report: TimelineReport) -> tuple[str, str]:
+    check_only = any(planned.check_only for planned in report.run.steps if planned.id == step.step)
+    return phase_words(step.phase, check_only=check_only)
+
+
+def _style(spell: QuorumSpell, report: TimelineReport) -> str:
     if spell.members is None:
-        return "not seen"
-    word = _QUORUM[spell.quorate][0]
-    return f"{word}, {count(spell.members, 'member')}" if spell.members else word
+        return "unseen"
+    return "warn" if spell.quorate and spell.members < len(report.quorum) else _QUORUM[spell.quorate][1]
+
+
+def _label(spell: QuorumSpell) -> str:
+    if spell.members is None:
+        return "unknown"
+    state = _QUORUM[spell.quorate][0]
+    return f"{state}, {count(spell.members, 'member')}" if spell.members else state
+
+
+def _parts(advice: str) -> list[tuple[str, bool]]:
+    prose, command = split_command(advice)
+    return [part for part in ((prose, False), (command, True)) if part[0]]
 
 
 def timeline_page(report: TimelineReport) -> str:
-    """Return the same as a page."""
+    """Return the timeline as an HTML page."""
     from pvefleet.views.page import page
 
-    whole = max(1, report.seconds)
+    run, whole = report.run, max(1, report.seconds)
     quorum = {
         node.node: [
-            (min(one.since, whole), min(after.since, whole) if after else whole, _style(one), _words(one))
-            for one, after in zip_longest(node.spells, node.spells[1:])
+            (min(spell.since, whole), min(after.since, whole) if after else whole, _style(spell, report), _label(spell))
+            for spell, after in zip_longest(node.spells, node.spells[1:])
         ]
         for node in report.quorum
     }
-    return page("timeline.html", report=report, whole=whole, quorum=quorum, phase_words=phase_words)
+    is_runbook = run.procedure == _RUNBOOK
+    # The journal's remark on a completed step is a second duration. In a runbook it names the operator instead.
+    steps = [
+        (step, _result(step, report), step.ended - _start(step), step.why if is_runbook or step.phase != "done" else "")
+        for step in report.spans
+    ]
+    return page(
+        "timeline.html",
+        report=report,
+        style=_RUN_STYLES.get(run.state, "warn"),
+        accepted=[(risk.code, risk.subject, risk.reason) for risk in run.accepted],
+        advice=[_parts(line) for line in (*run.notes, *run.next)],
+        whole=whole,
+        steps=steps,
+        quorum=quorum,
+    )

@@ -2,28 +2,34 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import replace
 from html.parser import HTMLParser
 from pathlib import Path
 
 import pytest
-from pydantic import TypeAdapter
 
 from pvefleet.app.timeline import spells
-from pvefleet.cluster.run import RunReport
+from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.cluster.timeline import NodeQuorum, QuorumSpell, Span, TimelineReport
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.timeline import moment, spans
+from pvefleet.facts.cluster import assemble
+from pvefleet.facts.recording import load
+from pvefleet.facts.section import Section
 from pvefleet.runbooks.drill import READS, Objectives, drill
+from pvefleet.runbooks.drill_report import GuestDrill, Way
 from pvefleet.runbooks.drill_view import drill_page
 from pvefleet.runbooks.paper_view import paper_page
 from pvefleet.runbooks.report import NodeAddresses, PaperReport
 from pvefleet.status.checks import status_report
 from pvefleet.status.page_view import status_page
+from pvefleet.status.view import node_table, status_lines
 from pvefleet.views.timeline import timeline_page
 from tests.support.runbooks import filled, with_a_dead_node, written
 
+RECORDINGS = Path(__file__).parents[2] / "docs/recordings"
 HOSTILE = '"><img src=//x.invalid onerror=a()></title><script>a()</script>![a](//x.invalid)'
 
 
@@ -54,8 +60,7 @@ def of_drill() -> str:
 
 
 def of_run() -> str:
-    kept = Path(__file__).parents[2] / "docs/recordings/rolling-reboot.json"
-    run = replace(TypeAdapter(RunReport).validate_json(kept.read_bytes()), owner=HOSTILE)
+    run = RunReport("20260101-000000-abcd", "lab", "node.reboot", RunState.STUCK, HOSTILE, "", (), next=(HOSTILE,))
     quorum = (NodeQuorum(HOSTILE, (QuorumSpell(0, True, 3), QuorumSpell(4, False, 1))),)
     steps = (Span("a", HOSTILE, 0, 1, 9, "done", HOSTILE),)
     return timeline_page(TimelineReport(cluster="lab", run=run, seconds=9, spans=steps, quorum=quorum))
@@ -88,6 +93,80 @@ def test_the_map_has_every_link_between_every_two_nodes() -> None:
     assert page.tags.count("line") == 6
     assert "link 1, pve01 and pve03: connected" in page.text
     assert "link 0, pve01 and pve02: down" in page.text
+
+
+@pytest.mark.parametrize("made", [of_status, of_drill])
+def test_the_verdict_and_the_findings_precede_every_table(made: Callable[[], str]) -> None:
+    html = made()
+
+    assert html.index('class="verdict') < html.index("<h2>Findings") < html.index("<table")
+
+
+def test_the_commands_of_a_fix_are_set_as_code() -> None:
+    assert "<pre><code>fab node.evidence pve02</code></pre>" in of_status()
+
+
+def test_the_status_page_has_every_line_and_cell_of_the_terminal() -> None:
+    report = status_report(assemble(load(RECORDINGS / "pve02-dead", frozenset({Section.GUESTS}))))
+    columns, rows = node_table(report.nodes, detailed=True, qdevice=report.qdevice)
+    lines = {title: text.plain for title, text in status_lines(report)}
+    cells = [cell if isinstance(cell, str) else cell[0] for row in rows for cell in row]
+
+    text = Page(status_page(report)).text
+
+    assert {"Quorum", "HA", "Replication"} <= lines.keys()
+    expected = [*(title + line for title, line in lines.items()), *(column.name for column in columns), *cells]
+    assert [part for part in expected if part not in text] == []
+
+
+def drill_rows(*guests: GuestDrill, rpo: float | None = 600) -> list[str]:
+    report = drill(with_a_dead_node().facts(*READS), "", Objectives(rpo), {})
+    return re.findall(r"<tr class=.*?</tr>", drill_page(replace(report, guests=guests)), re.DOTALL)
+
+
+def replicated(vmid: int, age: int) -> GuestDrill:
+    return GuestDrill(vmid, "", "pve01", Way.FAILOVER, "pve02", moment=1, age_seconds=age, recovery_seconds=30)
+
+
+def test_the_drill_lists_unprotected_guests_first_and_with_a_full_bar() -> None:
+    first, second = drill_rows(replicated(100, 60), GuestDrill(101, "", "pve01", Way.NONE))
+
+    assert first.startswith('<tr class="bad"><td><strong>101')
+    assert 'class="bad total" style="left: 0.0%; width: 100.0%"' in first
+    assert second.startswith('<tr class="good"><td><strong>100')
+
+
+@pytest.mark.parametrize(("age", "style", "width"), [(60, "good", 5.0), (900, "warn", 75.0), (86400, "bad", 100.0)])
+def test_the_drill_draws_an_age_against_the_objective_in_the_middle(age: int, style: str, width: float) -> None:
+    (row,) = drill_rows(replicated(100, age))
+
+    assert f'class="{style}" style="left: 0.0%; width: {width}%"' in row
+
+
+def test_the_drill_draws_no_bar_without_an_objective() -> None:
+    (row,) = drill_rows(replicated(100, 60), rpo=None)
+
+    assert "track" not in row
+
+
+def timeline(*spells: QuorumSpell) -> str:
+    run = RunReport("20260101-000000-abcd", "lab", "node.reboot", RunState.DONE, "root@pc", "", ())
+    step = Span("a", "reboot pve03", 0, 55, 97, "done", "after 39 s")
+    quorum = tuple(NodeQuorum(name, spells) for name in ("pve01", "pve02", "pve03"))
+    return timeline_page(TimelineReport(cluster="lab", run=run, seconds=100, spans=(step,), quorum=quorum))
+
+
+def test_a_step_has_one_duration() -> None:
+    (row,) = re.findall(r"<tr><td>reboot pve03.*?</tr>", timeline(), re.DOTALL)
+
+    assert re.findall(r"\d+ s", Page(row).text) == ["42 s"]
+
+
+def test_a_missing_member_has_another_color_than_a_complete_membership() -> None:
+    html = timeline(QuorumSpell(0, True, 3), QuorumSpell(10, True, 2))
+
+    assert '<span class="good">quorate, 3 members' in html
+    assert '<span class="warn">quorate, 2 members' in html
 
 
 def test_a_timeline_has_each_attempt_with_its_gate() -> None:
