@@ -14,7 +14,7 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.drain import node_steps, stop_steps
-from pvefleet.drain.emptying import READS, Emptied, emptied, emptying_findings, plan_rows
+from pvefleet.drain.emptying import READS, Emptied, drain_impact, emptied, emptying_findings, plan_rows
 from pvefleet.drain.guest_verdicts import Wish, guest_verdicts
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -78,6 +78,10 @@ class Drain(Procedure[Emptied]):
             lane = node_steps.moving_lane(migration, premise.pve_names)
             before = (node_steps.eject_step(media[migration.vmid], node),) if migration.vmid in media else ()
             yield replace(lane, steps=(*before, *lane.steps))
+
+    def impact(self, premise: Emptied, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Return the downtime of the node's guests."""
+        return drain_impact((premise,), until="node.undrain")
 
     def moved(self, premise: Emptied) -> tuple[GuestMove, ...]:
         """Return where the guests are that were migrated."""

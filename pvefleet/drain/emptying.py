@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from pvefleet.cluster import ssh_trust
@@ -13,14 +13,15 @@ from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import count
+from pvefleet.drain.blocked_guests import blocked_guests_finding
 from pvefleet.drain.guest_verdicts import GuestVerdicts, Medium, StoppedGuest, Wish, guest_verdicts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.failover.destination import Migration
 from pvefleet.failover.takeover import has_quorum
-from pvefleet.findings.drain import GUESTS_CANNOT_LEAVE, HA_TAKES_NO_ORDERS
+from pvefleet.findings.drain import HA_TAKES_NO_ORDERS
 from pvefleet.guests import guest_lanes
+from pvefleet.guests.downtime import impact_line, migration_impact
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_startup import shutdown_timeout
 from pvefleet.guests.guest_state import GuestPromise
@@ -132,6 +133,14 @@ def plan_rows(facts: ClusterFacts, nodes: Iterable[str], wish: Wish) -> tuple[Gu
     return tuple(rows)
 
 
+def drain_impact(drains: Sequence[Emptied], *, until: str, and_back: bool = False) -> tuple[str, ...]:
+    """Return the downtime that *drains* cause. Guests that are shut down stay off *until* an event."""
+    promises = (promise for drain in drains for promise in drain.promises)
+    stops = (guest for drain in drains for guest in drain.stops)
+    lines = (*migration_impact(promises, and_back=and_back), *impact_line(f"shut down until {until}", stops))
+    return lines or ("no running guest is affected",)
+
+
 def can_be_emptied(facts: ClusterFacts, *, planned: Emptied, wish: Wish, accepted: Collection[str]) -> Verdict:
     """Check again that every running guest can leave the node, except those that the plan shuts down."""
     node = planned.node
@@ -152,20 +161,17 @@ def can_be_emptied(facts: ClusterFacts, *, planned: Emptied, wish: Wish, accepte
 
 def emptying_findings(facts: ClusterFacts, node: str, wish: Wish) -> Iterator[Finding]:
     """Yield what keeps a node from being emptied."""
-    return verdict_findings(facts, node, guest_verdicts(facts, node, wish))
+    return verdict_findings(facts, node, guest_verdicts(facts, node, wish), wish, ("node.drain", node))
 
 
-def verdict_findings(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Iterator[Finding]:
-    """Yield the findings that follow from the verdicts on the guests of *node*."""
+def verdict_findings(
+    facts: ClusterFacts, node: str, verdicts: GuestVerdicts, wish: Wish, command: Sequence[str]
+) -> Iterator[Finding]:
+    """Yield the findings that follow from the verdicts on the guests of *node*. Fixes repeat *command*."""
     orders = takes_orders(facts)
     if not orders.met:
         yield HA_TAKES_NO_ORDERS.finding(facts.cluster or "cluster", orders.why)
     yield from verdicts.unknown_findings(node)
     if verdicts.stuck:
-        placeable = ", ".join(map(str, verdicts.by_memory))
-        advice = f"the basic HA scheduler only counts guests; with crs: ha=static, HA could place {placeable}"
-        static = (advice,) if placeable else ()
-        numbers = ", ".join(str(one.vmid) for one in verdicts.stuck)
-        message = f"{count(len(verdicts.stuck), 'guest')} cannot be migrated off {node}: {numbers}"
-        yield GUESTS_CANNOT_LEAVE.finding(node, message, static)
+        yield blocked_guests_finding(facts, node, verdicts, wish, command)
     yield from ssh_trust.strangers(facts, {one.target for one in verdicts.migrations})

@@ -29,10 +29,19 @@ _KILL_DISARMED_LRM = (
 )
 
 
-def findings(facts: ClusterFacts, nodes: Sequence[str], wish: Wish, *, here: str) -> Iterator[Finding]:
-    """Yield what speaks against *nodes* going down, one after another; *here* is the machine that this runs on."""
+def findings(
+    facts: ClusterFacts, nodes: Sequence[str], wish: Wish, *, here: str, command: Sequence[str]
+) -> Iterator[Finding]:
+    """Yield the findings that block taking *nodes* down one at a time.
+
+    Args:
+        here: the name of the host that pvefleet runs on.
+        command: the task and its arguments, without the options of *wish*, for fixes that repeat it.
+    """
     turns = verdicts_in_turn(facts, nodes, wish)
-    yield from dict.fromkeys(finding for node, verdicts in turns for finding in verdict_findings(facts, node, verdicts))
+    yield from dict.fromkeys(
+        finding for node, verdicts in turns for finding in verdict_findings(facts, node, verdicts, wish, command)
+    )
     if two_alone(facts):
         subject = facts.cluster or "cluster"
         yield REBOOT_COSTS_QUORUM.finding(subject, "while one of the two nodes is down, the other node is not quorate")

@@ -87,6 +87,8 @@ class GuestVerdicts:
         memory: bytes that HA moves.
         undecided: the guests for which it is unknown whether they can leave. They are never shut down.
         doubts: the unread sources on which the migration of a guest depends, by guest ID.
+        by_ejecting: the guests of *stuck* that could leave with ``--eject``.
+        stoppable: the guests of *stuck* that ``--stop-rest`` would shut down.
     """
 
     migrations: tuple[Migration, ...]
@@ -99,6 +101,8 @@ class GuestVerdicts:
     memory: int = 0
     undecided: tuple[NotMoved, ...] = ()
     doubts: Mapping[int, tuple[Doubt, ...]] = field(default_factory=dict)
+    by_ejecting: frozenset[int] = frozenset()
+    stoppable: frozenset[int] = frozenset()
 
     def unknown_findings(self, node: str) -> Iterator[Finding]:
         """Yield the unread sources that block the drain of *node*, with or without an accept."""
@@ -140,6 +144,10 @@ def guest_verdicts(
             by_memory = _judge(facts, node, wish, _by_memory(ha), relocated)
             left = {guest.vmid for guest in (*by_memory.stuck, *by_memory.undecided)}
             found = replace(found, by_memory=tuple(one.vmid for one in found.stuck if one.vmid not in left))
+        if found.stuck and not wish.eject:
+            ejected = _judge(facts, node, replace(wish, eject=True), ha, relocated)
+            movable = {medium.vmid for medium in ejected.media}
+            found = replace(found, by_ejecting=frozenset(guest.vmid for guest in found.stuck if guest.vmid in movable))
         known[key] = found
     return known[key]
 
@@ -215,6 +223,7 @@ def _judge(
         memory=sorter.memory,
         undecided=tuple(sorter.undecided),
         doubts=sorter.doubts,
+        stoppable=frozenset(sorter.stoppable),
     )
 
 
@@ -281,6 +290,7 @@ class _Sorter:
     memory: int = 0
     undecided: list[NotMoved] = field(default_factory=list)
     doubts: dict[int, tuple[Doubt, ...]] = field(default_factory=dict)
+    stoppable: set[int] = field(default_factory=set)
 
     def shift_memory(self, guest: Guest, node: str) -> None:
         """Count the memory of a running guest against *node* instead of the node that it is on now."""
@@ -349,12 +359,15 @@ class _Sorter:
 
     def _stay(self, guest: Guest, why: str, doubts: Sequence[Doubt], settings: HaSettings | None = None) -> None:
         """Note that a guest stays. It is shut down only if that is allowed and it is known to be unable to leave."""
+        can_shut_down = guest.state is GuestState.RUNNING and not guest.lock
         if doubts:
             self.undecided.append(NotMoved(guest.vmid, guest.type, guest.name or "", Fit.of(doubts).why))
-        elif self.wish.stop_rest and guest.state is GuestState.RUNNING and not guest.lock:
+        elif self.wish.stop_rest and can_shut_down:
             self.stops.append((StoppedGuest(guest.vmid, guest.type, guest.name or "", settings), why))
         else:
             self.stuck.append(NotMoved(guest.vmid, guest.type, guest.name or "", why))
+            if can_shut_down:
+                self.stoppable.add(guest.vmid)
 
     def _without_media(self, guest: Guest) -> tuple[Guest, Sequence[Medium]]:
         """Return the guest as it is once its local media are out, where that is allowed, and those."""

@@ -15,6 +15,7 @@ from pvefleet.facts.section import Section
 from pvefleet.failover.checks import sid
 from pvefleet.failover.destination import MigrationMode, destination
 from pvefleet.findings.drain import MIGRATION_WOULD_FAIL
+from pvefleet.guests.downtime import impact_line, migration_impact
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.ha.move_order import MIGRATE, RELOCATE, MoveOrder, Premise
 
@@ -65,6 +66,15 @@ class _MoveGuest(Procedure[Premise]):
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return where the guest is, and who is told."""
         return self._order.premise(facts)
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Return the downtime of the guest and of the guests that HA keeps with it."""
+        guests = premise.promises(self.node)
+        if self.verb == MIGRATE:
+            lines = migration_impact(guests)
+        else:
+            lines = impact_line("down until restarted on the target", (guest for guest in guests if guest.running))
+        return lines or impact_line("no downtime (already stopped)", guests)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield the one step; none where the guest is there already."""

@@ -20,7 +20,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import listed
 from pvefleet.drain import ceph_steps, checks, going_down, node_steps, stop_steps, update_packages
 from pvefleet.drain.ceph_steps import CephBefore
-from pvefleet.drain.emptying import READS, Emptied, can_be_emptied, emptied, plan_rows, verdicts_in_turn
+from pvefleet.drain.emptying import READS, Emptied, can_be_emptied, drain_impact, emptied, plan_rows, verdicts_in_turn
 from pvefleet.drain.guest_verdicts import GuestVerdicts, Wish
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -104,7 +104,8 @@ class Reboot(Procedure[Premise]):
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what speaks against it, for all nodes before the first goes down."""
-        yield from going_down.findings(facts, self._order(facts), self.wish, here="")
+        command = (self.name, *self.nodes, *(("--update",) if self.update else ()))
+        yield from going_down.findings(facts, self._order(facts), self.wish, here="", command=command)
         for node in (one for one in self.nodes if self._stands_on(facts, one)):
             yield GOES_ON_ELSEWHERE.finding(
                 node, f"{node} is rebooted last, after you resume the run from another host"
@@ -126,6 +127,12 @@ class Reboot(Procedure[Premise]):
             turns = tuple(_with_lists(facts, turn) for turn in turns)
         hold = max(_LEAST_HOLD, 2 * (timers.worst_case - timers.token))
         return Premise(turns, qdevice.votes_everywhere(facts).met, hold, ceph_steps.before(facts, self.nodes))
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Return the downtime of the guests of all nodes."""
+        node = self.nodes[0] if len(self.nodes) == 1 else "the guest's node"
+        until = f"{node} has {'been updated and ' if self.update else ''}rebooted"
+        return drain_impact([turn.emptied for turn in premise.turns], until=until, and_back=True)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane: nothing of a node's turn begins before the one before it has its guests back."""

@@ -37,6 +37,7 @@ from pvefleet.findings.site import (
     SITE_NODE_SILENT,
 )
 from pvefleet.guests import guest_state
+from pvefleet.guests.downtime import impact_line
 from pvefleet.guests.guest_inventory import CONSOLES, Guest, guest_inventory
 from pvefleet.guests.guest_startup import startup_of
 from pvefleet.guests.guest_state import GuestPromise
@@ -111,6 +112,15 @@ class ShutdownCluster(Procedure[Premise]):
     def asks(self, premise: Premise) -> str:
         """Return the cluster's name: nobody who is away can switch it on again."""
         return premise.cluster
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Return the guests and nodes that go down."""
+        forced = self.stop_rest and premise.guests
+        return (
+            *impact_line("shut down until cluster.start", premise.guests),
+            *(("guests that do not shut down in time are force-stopped and may lose data",) if forced else ()),
+            f"powered off: {listed(tuple(premise.boots))}",
+        )
 
     def told(self, premise: Premise) -> tuple[str, ...]:
         """Return how it comes back."""

@@ -13,7 +13,7 @@ from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.drain import ceph_steps, checks, going_down, node_steps, stop_steps
-from pvefleet.drain.emptying import READS, Emptied, emptied, plan_rows
+from pvefleet.drain.emptying import READS, Emptied, drain_impact, emptied, plan_rows
 from pvefleet.drain.guest_verdicts import Wish, guest_verdicts
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -68,7 +68,7 @@ class Shutdown(Procedure[Emptied]):
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what speaks against it."""
-        yield from going_down.findings(facts, (self.node,), self.wish, here=self.here)
+        yield from going_down.findings(facts, (self.node,), self.wish, here=self.here, command=(self.name, self.node))
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return what becomes of each guest of the node."""
@@ -92,6 +92,10 @@ class Shutdown(Procedure[Emptied]):
         running = [promise for promise in premise.promises if promise.running]
         verify = guest_state.verification_step(running, id=f"verify/{self.node}")
         yield Lane((*emptying, noout, self._off(premise), *verify))
+
+    def impact(self, premise: Emptied, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Return the downtime of the node's guests."""
+        return drain_impact((premise,), until="node.undrain")
 
     def recovery(self, premise: Emptied, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
         """Name the guests that the run has stopped, and the command that starts them."""

@@ -30,6 +30,7 @@ from pvefleet.failover.destination import Migration, MigrationMode
 from pvefleet.failover.migrate import Migrate, row_of
 from pvefleet.failover.migration_plan import MigrationPlan, migration_plan
 from pvefleet.findings.drain import HA_TAKES_NO_ORDERS
+from pvefleet.guests.downtime import impact_line, migration_impact
 from pvefleet.guests.fit import doubt_findings
 from pvefleet.guests.guest_inventory import Guest, guest_inventory
 from pvefleet.guests.guest_state import GuestPromise
@@ -168,6 +169,12 @@ class Undrain(Procedure[Returned]):
         """Yield the lanes that bring the guests back, and then verify them."""
         yield from node_steps.then_verify(self._lanes(premise), premise.promises, self.node)
 
+    def impact(self, premise: Returned, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Return the downtime of the guests that migrate back, and the guests that are started."""
+        started = {guest.vmid for guest in premise.starts}
+        migrated = (promise for promise in premise.promises if promise.vmid not in started)
+        return (*migration_impact(migrated), *impact_line("started again", premise.starts))
+
     def recovery(self, premise: Returned, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:  # noqa: ARG002
         """Point to the next undrain, which finishes the job."""
         note = f"some guests may not be back on {self.node}. Fix the cause, then run node.undrain again."
@@ -220,9 +227,9 @@ class Undrain(Procedure[Returned]):
         if wanted:
             plan = migration_plan(facts, ",".join(wanted), self.node, MigrationMode.MIGRATE, with_ha=in_service)
         blocked |= {guest.vmid: guest.why for guest in plan.staying}
+        failback = f"{PROGRAM} guest.failback --to {self.node} --plan"
         blocked |= {
-            copy.guest.vmid: f"the guest's disks are missing on {copy.source}: {PROGRAM} guest.failback --to {self.node} --plan"
-            for copy in plan.from_copies
+            copy.guest.vmid: f"the guest's disks are missing on {copy.source}: {failback}" for copy in plan.from_copies
         }
         return _Outlook(plan, by_ha, blocked, staying)
 

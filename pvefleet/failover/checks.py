@@ -117,6 +117,11 @@ def decide(
     return Decision(going, tuple(sorted((*staying, *placed.staying), key=lambda one: one.vmid)), placed.doubts)
 
 
+def last_possible_write(facts: ClusterFacts, wish: Wish) -> int:
+    """Return the latest time at which the failed node's guests may have written, by that node's clock."""
+    return _end(facts, ha_view(facts, membership(facts)), wish).latest
+
+
 def _end(facts: ClusterFacts, ha: HaView, wish: Wish) -> LastMoment:
     missed = died_at(facts, wish.lost) or 0
     # So many seconds the others may have needed to miss the node: busy ones take twice as long as others.

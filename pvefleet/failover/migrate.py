@@ -24,12 +24,14 @@ from pvefleet.engine.procedure import Command, Lane, NothingToDo, Procedure, Ste
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.failover import from_copy, salvage, takeover
+from pvefleet.failover.data_loss import worst_loss
 from pvefleet.failover.destination import Migration, MigrationMode
 from pvefleet.failover.from_copy import FromCopy
 from pvefleet.failover.migration_plan import MigrationPlan, migration_plan
 from pvefleet.findings.failover import WRITES_NOBODY_ELSE_HAS
 from pvefleet.guests import guest_lanes, guest_marks, guest_state, last_copy
 from pvefleet.guests.copy_fit import WantedCopy, nothing_lost
+from pvefleet.guests.downtime import impact_line, migration_impact
 from pvefleet.guests.guest_lanes import TASK_SECONDS, Limits, PlacedGuest
 from pvefleet.guests.guest_marks import WORDS
 from pvefleet.guests.guest_startup import DEFAULT_SHUTDOWN_TIMEOUT
@@ -90,6 +92,10 @@ class Premise:
     spread_orders: tuple[move_order.Premise, ...] = field(default=(), compare=False)
 
 
+def _replica_ids(premise: Premise) -> str:
+    return ", ".join(str(replica.guest.vmid) for replica in premise.from_copies)
+
+
 def _meant(premise: Premise) -> list[str]:
     """Return the guests that go, as an operator knows them."""
     going = [(one.type, one.vmid) for one in (*premise.trips, *premise.spread)]
@@ -145,8 +151,23 @@ class _Migrating(Procedure[Premise]):
 
     def asks(self, premise: Premise) -> str:
         """Return what has to be typed where guests go on from a copy: what came after it does not come back."""
-        numbers = ", ".join(str(one.guest.vmid) for one in premise.from_copies)
-        return f"run {numbers} from copies" if numbers else ""
+        return f"recover {_replica_ids(premise)} from replica" if premise.from_copies else ""
+
+    def alternative_confirmations(self, premise: Premise) -> tuple[str, ...]:
+        """Return the text of release 0.2.0."""
+        return (f"run {_replica_ids(premise)} from copies",) if premise.from_copies else ()
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return the downtime of the guests, and the data that is lost or overwritten."""
+        migrations = (*premise.trips, *premise.spread)
+        along = (promise for order in (*premise.orders, *premise.spread_orders) for promise in order.promises(""))
+        lines = migration_impact((*migrations, *along))
+        if replicas := [replica.guest for replica in premise.from_copies]:
+            now = int(replication_view(facts, membership(facts)).clock)
+            lines += (*impact_line("recovered from a replica", replicas), worst_loss(replicas, now))
+        discarded = (guest for guest in migrations if f"{WRITES_NOBODY_ELSE_HAS}:{guest.vmid}" in self.accepted)
+        lines += impact_line(f"unreplicated data on {self.to} is overwritten", discarded)
+        return lines or impact_line("no downtime (already stopped)", migrations)
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return who goes."""

@@ -24,12 +24,14 @@ from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.evidence.checks import sentence
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from pvefleet.failover import failover_findings, failover_jobs, takeover
-from pvefleet.failover.checks import Wish, decide
+from pvefleet.failover import data_loss, failover_findings, failover_jobs, takeover
+from pvefleet.failover.checks import Wish, decide, last_possible_write
 from pvefleet.failover.decision import Decision, Relocated
 from pvefleet.failover.start_steps import health_step, start_steps
 from pvefleet.failover.takeover_steps import Handover, back_step, release_step, switch_step, take_step, unlock_step
 from pvefleet.findings.failover import MEMBER_UNREAD
+from pvefleet.guests.downtime import impact_line
+from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.ha import ha_commands
 from pvefleet.ha.ha_commands import GivenUp
 
@@ -126,16 +128,24 @@ class Failover(Procedure[Premise]):
         return ", ".join(sentence(node) for node, _ in self.off) or self.wish.lost
 
     def asks(self, premise: Premise) -> str:
-        """Return what has to be typed: the node, and the seconds that the worst of its guests loses.
+        """Return the text to type: the node, and whether data is lost. The amount is shown above the prompt."""
+        return f"{self.confirmation}, {data_loss.accepted_loss(premise.going)}"
 
-        Or more, where nobody says when the node went off: it may have run on after the others lost it. How much more is
-        in the plan, and not here: that grows with every second, and what a plan asks for must hold when it is typed.
-        """
-        lost = [one.lost for one in premise.going if one.lost is not None]
-        if len(lost) < len(premise.going):
-            return f"{self.confirmation}, lose nobody knows how much"
-        more = " or more" if any(map(self._or_more, premise.going)) else ""
-        return f"{self.confirmation}, lose {max(lost)} s{more}"
+    def alternative_confirmations(self, premise: Premise) -> tuple[str, ...]:
+        """Return the text of release 0.2.0, which has the seconds of data loss."""
+        lower_bound = any(map(self._or_more, premise.going))
+        return (f"{self.confirmation}, {data_loss.accepted_loss_of_0_2(premise.going, lower_bound=lower_bound)}",)
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return which guests run afterwards, which stay down, and the worst-case data loss."""
+        going = premise.going
+        staying = (guest for guest in guest_inventory(facts).guests if guest.vmid in premise.staying)
+        return (
+            *impact_line("started on another node", (guest for guest in going if guest.start)),
+            *impact_line("moved but not started", (guest for guest in going if not guest.start)),
+            *impact_line("not moved by this run", staying),
+            data_loss.failover_loss(going, last_possible_write(facts, self.wish)),
+        )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what speaks against it: a node that may live, no quorum; and the risks of single guests."""

@@ -96,7 +96,7 @@ _BACK = f"""\
 id=$1 sid=$2
 shift 2
 if held "$sid"; then echo "HA still manages $sid"; exit 1; fi
-if ls /etc/pve/local/*/"$id.conf" >/dev/null 2>&1; then echo "cannot roll back: guest $id is already on this node"; exit 1; fi
+if ls /etc/pve/local/*/"$id.conf" >/dev/null 2>&1; then echo "guest $id is already on this node"; exit 1; fi
 for snapshot; do zfs rollback -r "$snapshot" || exit; done
 """
 

@@ -7,7 +7,8 @@ LOST_NODE_LIVES = Kind(
     "the node to fail over is still running",
     "If a guest is started on another node while its own node still runs it, two instances use the same addresses and "
     "write different data that cannot be merged.",
-    "To move guests off a working node, use guest.migrate. If the node is faulty, power it off first: "
+    "To move guests off a working node, use guest.migrate. Show the signs of life: "
+    "`pvefleet node.evidence {subject}`. If the node is faulty, power it off first: "
     "`pvefleet node.power {subject} off`",
 )
 

@@ -265,7 +265,7 @@ def _without(
         ]
         guest, target = next(((vmid, to) for vmid in bare if (to := _target(view, vmid, volumes[vmid]))), (bare[0], ""))
         fix = "" if target else "No other reachable node has this storage. Check the nodes: `pvefleet cluster.nodes`"
-        yield NOT_REPLICATED.finding(subject, message, evidence, fix=fix, guest=guest, node=target)
+        yield NOT_REPLICATED.finding(subject, message, evidence, fix=fix, affected=bare, guest=guest, node=target)
 
 
 def _target(view: ReplicationView, vmid: int, volumes: tuple[Volume, ...]) -> str:
