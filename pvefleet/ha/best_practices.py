@@ -63,17 +63,18 @@ class _Protected:
         return *self.wants.bound, *bare, *self.wants.devices
 
 
-def best_practices(facts: ClusterFacts, members: Membership) -> Iterator[Finding]:
+def best_practices(facts: ClusterFacts, members: Membership, *, reported: Collection[int] = ()) -> Iterator[Finding]:
     """Yield what would keep HA from its work when a node fails; nothing while it keeps no guest running.
 
     The *facts* hold HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM. Of what was not read nothing is said.
+    *reported* are the IDs of guests that the caller has already reported as unable to leave their node.
     """
     ha = ha_view(facts, members)
     yield from watchdog_findings(ha)
     protected = tuple(_protected(facts, ha))
     if protected:
         yield from _room(facts, members, ha, protected)
-        yield from _alone(facts, protected)
+        yield from _alone(facts, [resource for resource in protected if resource.guest.vmid not in reported])
         yield from _storages(facts, protected)
         yield from _devices(facts, protected)
         yield from _other_needs(facts, protected)
@@ -160,7 +161,8 @@ def _alone(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[Fin
         message = f"{count(len(found), 'HA resource')} cannot start on another node: {_names(found)}"
         evidence = [f"{one.sid} {one.guest.name or ''}".rstrip() + f": {'; '.join(one.alone)}" for one in found]
         subject = facts.cluster or facts.here or "cluster"
-        yield GUEST_BOUND_TO_ITS_NODE.finding(subject, message, _some(evidence), fix=fix, **names)
+        vmids = [resource.guest.vmid for resource in found]
+        yield GUEST_BOUND_TO_ITS_NODE.finding(subject, message, _some(evidence), fix=fix, affected=vmids, **names)
 
 
 def _way_out(facts: ClusterFacts, one: _Protected) -> tuple[str, dict[str, Named]] | None:
@@ -282,7 +284,8 @@ def _other_needs(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterat
     for name, reasons in sorted(unfit.items()):
         message = f"HA may start {shortened(list(reasons))} on {name}, where the start would fail"
         evidence = [f"{sid}: {why}" for sid, why in reasons.items()]
-        yield GUEST_BOUND_TO_ITS_NODE.finding(name, message, _some(evidence), fix=fix)
+        vmids = [resource.guest.vmid for resource in protected if resource.sid in reasons]
+        yield GUEST_BOUND_TO_ITS_NODE.finding(name, message, _some(evidence), fix=fix, affected=vmids)
     yield from doubt_findings(doubts, report=True)
 
 

@@ -21,7 +21,7 @@ from pvefleet.facts.section import Section
 from pvefleet.guests import guest_state
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_state import GuestPromise
-from pvefleet.ha import disarmed_ha, kept_states, stopped_ha
+from pvefleet.ha import disarmed_ha, impact, kept_states, stopped_ha
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.guest_steps import IGNORED, STARTED, settings_of, writer
 
@@ -90,6 +90,10 @@ class DisarmHa(_SwitchHa):
         disarmed = is_told(view) or stopped_ha.stopped(facts).met
         services = () if disarmed or stopped_ha.can_be_told(facts) else stopped_ha.order(facts)
         return Premise(writer(facts, view), view.used, disarmed, services=services)
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """State that the guests lose their HA protection."""
+        return ("no downtime; HA does not restart or recover any guest until it is armed again",)
 
     def told(self, premise: Premise) -> tuple[str, ...]:
         """Return how long it stays so, and what must not be done meanwhile."""
@@ -178,6 +182,13 @@ class ArmHa(_SwitchHa):
     def confirmation(self) -> str:
         """What has to be typed: that the nodes are off."""
         return ", ".join(sentence(node) for node, _ in self.off)
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Name the guests that HA starts or shuts down as soon as it is armed."""
+        return impact.of_state_changes(
+            starting=[promise.sid for promise in premise.promises if promise.running],
+            stopping=[promise.sid for promise in premise.promises if not promise.running],
+        )
 
     def told(self, premise: Premise) -> tuple[str, ...]:
         """Return how guests are recovered that HA leaves with their dead node."""

@@ -115,13 +115,16 @@ def _agent(agent: Agent, row: HaNodeRow) -> Iterator[Finding]:
     said = [f"pve-ha-lrm is {agent.units.lrm}"] if agent.units else []
     there = [f"HA resources on {agent.name}: {row.services}"] if row.services else []
     silent = HA_AGENT_SILENT if row.services else IDLE_HA_AGENT_SILENT
+    units = ["pve-ha-lrm"] if agent.units else []
     if status is None or age is None:
         if said or there:
-            yield silent.finding(agent.name, f"the LRM on {agent.name} has never written a status", said)
+            yield silent.finding(
+                agent.name, f"the LRM on {agent.name} has never written a status", said, affected=units
+            )
     elif age > SILENT_SECONDS:
         evidence = [f"last LRM status: {status.state}, mode {status.mode}", *said, *there]
         message = f"the LRM on {agent.name} has not updated its status for {age:.0f} s"
-        yield silent.finding(agent.name, message, evidence)
+        yield silent.finding(agent.name, message, evidence, affected=units)
     elif age < -DRIFT_SECONDS:
         message = f"the status timestamp of the LRM on {agent.name} is {-age:.0f} s in the future"
         yield HA_REPORT_FROM_FUTURE.finding(agent.name, message)
@@ -144,7 +147,7 @@ def _daemons(agent: Agent) -> Iterator[Finding]:
     if down:
         evidence = [f"{unit} is {state}" for unit, state in down.items()]
         message = f"HA services are not running on {agent.name}"
-        yield HA_DAEMON_DOWN.finding(agent.name, message, evidence, units=tuple(down))
+        yield HA_DAEMON_DOWN.finding(agent.name, message, evidence, units=tuple(down), affected=down)
 
 
 def service_findings(

@@ -17,7 +17,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.ha import HA_GUEST_IN_ERROR, RULE_LOSES_GUEST
 from pvefleet.guests.guest_state import GuestPromise
-from pvefleet.ha import estimate, guest_steps, rule_moves, rule_steps
+from pvefleet.ha import estimate, guest_steps, impact, rule_moves, rule_steps
 from pvefleet.ha.guest_steps import HaGuest, HaSettings, settings_of
 from pvefleet.ha.manage_rules import READS
 from pvefleet.ha.rule_settings import RuleSettings, groups, require_groups, with_group
@@ -91,6 +91,10 @@ class _ManageGroup(Procedure[Premise]):
             steps = [replace(steps[0], atomic=True)]
         if steps:
             yield Lane(rule_moves.verified(steps if premise.after else steps[::-1], premise.promises))
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Name the guests that HA moves because of the change."""
+        return impact.of_moves(facts, self.guest_moves(facts))
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return the guests that HA would move because of it."""

@@ -12,7 +12,7 @@ from pvefleet.cluster.status import GuestState
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import count
+from pvefleet.core.words import count, listed
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -28,11 +28,11 @@ from pvefleet.guests.guest_needs import needs
 from pvefleet.guests.guest_state_deviations import GuestPromise
 from pvefleet.guests.selector import parse
 from pvefleet.guests.snapshot_disks import jobs_of, view
-from pvefleet.ha import guest_steps, rule_steps
+from pvefleet.ha import guest_steps, impact, rule_steps
 from pvefleet.ha.guest_steps import DEFAULTS, DISABLED, IGNORED, STARTED, STOPPED, HaGuest, HaSettings
 from pvefleet.ha.ha_shutdown import shutdown_finding
 from pvefleet.ha.rule_steps import RuleChange
-from pvefleet.ha.rule_wish import not_an_ha_resource
+from pvefleet.ha.rule_wish import not_an_ha_resource, sid_of
 
 _RUN_STATE = {GuestState.RUNNING: STARTED, GuestState.STOPPED: STOPPED}
 
@@ -93,6 +93,19 @@ class _ManageGuests(Procedure[Premise]):
         """Return the guests that are not yet as wanted."""
         ha, changes = self._changes(facts)
         return Premise(guest_steps.writer(facts, ha), changes, promises=tuple(self._promises(facts, changes)))
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Name the guests that HA starts, shuts down or no longer protects."""
+        running = {sid_of(guest) for guest in self._chosen(facts) if guest.state is GuestState.RUNNING}
+        states = {guest.sid: guest.after.state if guest.after else IGNORED for guest in premise.guests}
+        changed = [guest.sid for guest in premise.guests if not guest.before or guest.before.state != states[guest.sid]]
+        lines = impact.of_state_changes(
+            starting=[sid for sid in changed if states[sid] == STARTED and sid not in running],
+            stopping=[sid for sid in changed if states[sid] in (STOPPED, DISABLED) and sid in running],
+        )
+        if unprotected := [sid for sid in changed if states[sid] == IGNORED]:
+            return (*lines, f"no downtime; HA does not restart or recover {listed(unprotected)}")
+        return lines
 
     def _promises(self, facts: ClusterFacts, changes: Sequence[HaGuest]) -> Iterator[GuestPromise]:
         """Yield the final state of each guest that stays an HA resource.

@@ -17,7 +17,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.ha import NODES_ALIKE, RULE_WITHOUT_NODE, RULE_WOULD_BE_DROPPED
 from pvefleet.guests.guest_state import GuestPromise
-from pvefleet.ha import estimate, rule_moves, rule_steps
+from pvefleet.ha import estimate, impact, rule_moves, rule_steps
 from pvefleet.ha.guest_steps import writer
 from pvefleet.ha.ha_conflicts import shortened
 from pvefleet.ha.ha_placement import followed, judge
@@ -94,6 +94,10 @@ class _ManageRule(Procedure[Premise]):
                 atomic=True,
             )
             yield Lane(rule_moves.verified((step,), premise.promises))
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Name the guests that HA moves because of the change."""
+        return impact.of_moves(facts, self.guest_moves(facts))
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return the guests that HA would move because of it."""

@@ -22,10 +22,10 @@ from pvefleet.findings.ha import GUESTS_SHUT_DOWN_BY_HA
 from pvefleet.guests import guest_state
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_state import GuestPromise
-from pvefleet.ha import ha_orders, rule_steps
+from pvefleet.ha import ha_orders, impact, rule_steps
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.guest_steps import DISABLED, STARTED, STOPPED, HaGuest, HaSettings, change, obeyed, writer
-from pvefleet.ha.recover_ways import KEEP, RESTART, STOP, WIDEN, ways
+from pvefleet.ha.recover_ways import KEEP, RESTART, STOP, WIDEN, ways, widening_impact
 from pvefleet.ha.rule_settings import require_groups, require_rules
 from pvefleet.ha.rule_steps import RuleChange
 from pvefleet.ha.stranded import READS, Stranded, stranded, widening
@@ -125,6 +125,21 @@ class RecoverGuest(Procedure[Premise]):
             astray=one.astray,
             rules=_rules(facts, one) if self.way == WIDEN else (),
         )
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        """State the guest's downtime, and the data that a recovery from a replica loses."""
+        sids = [premise.sid]
+        if self.way == KEEP:
+            return (f"no downtime; {premise.sid} has no HA protection for about 30 s",)
+        if self.way == WIDEN:
+            resource = stranded(facts, self.guest)
+            wider = widening(facts, resource)
+            return (widening_impact(resource, wider),) if wider else ()
+        if self.way == RESTART and premise.running:
+            return (f"HA restarts {premise.sid}; expect a minute or more of downtime", shutdown_warning(sids))
+        if self.way == RESTART:
+            return impact.of_state_changes(starting=sids)
+        return impact.of_state_changes(stopping=sids) if premise.running else (f"{premise.sid} stays stopped",)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield the steps."""

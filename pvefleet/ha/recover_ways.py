@@ -65,7 +65,7 @@ def _of_recovery(facts: ClusterFacts, one: Stranded) -> Iterator[Way]:
         return
     wider = widening(facts, one)
     if wider and not wider.lacks:
-        yield _way(one, WIDEN, "; ".join(map(_change, wider.changes)), _price(one, wider))
+        yield _way(one, WIDEN, "; ".join(map(_change, wider.changes)), widening_impact(one, wider))
     yield _past_ha(one)
     costs = f"even when {lost} is back, the guest stays down until you run {PROGRAM} ha.set {vmid} --state started"
     yield _way(one, STOP, f"cancel the recovery and leave the guest stopped on {lost}", costs)
@@ -87,6 +87,7 @@ def _change(rule: RuleChange) -> str:
     return f"add a node to {what}: {told(rule.after)}"
 
 
-def _price(one: Stranded, wider: Widening) -> str:
+def widening_impact(one: Stranded, wider: Widening) -> str:
+    """Return where the guest starts once its rules are relaxed, and which data it loses."""
     lost = f" from its replica and loses the unreplicated data on {one.guest.node}" if wider.loses else ""
-    return f"the guest starts on {wider.target}{lost}; the rule change stays until you revert it"
+    return f"{one.sid} starts on {wider.target}{lost}; the rule change stays until you revert it"

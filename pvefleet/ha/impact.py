@@ -1,0 +1,32 @@
+"""The impact lines of HA procedures: which guests are started, shut down or moved. They appear next to the prompt."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pvefleet.cluster.run import GuestMove
+from pvefleet.core.words import listed
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.guests.guest_inventory import guest_inventory
+from pvefleet.ha.forced_stop import shutdown_warning
+from pvefleet.ha.rule_wish import sid_of
+
+
+def of_state_changes(*, starting: Sequence[str] = (), stopping: Sequence[str] = ()) -> tuple[str, ...]:
+    """Return the impact of starting and stopping these HA resources."""
+    lines = [f"HA starts {listed(starting)}"] if starting else []
+    if stopping:
+        lines += [f"HA shuts down {listed(stopping)}; downtime lasts until the next start", shutdown_warning(stopping)]
+    return tuple(lines)
+
+
+def of_moves(facts: ClusterFacts, moves: Sequence[GuestMove]) -> tuple[str, ...]:
+    """Return the impact of the moves that follow a change of rules or groups."""
+    guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}
+    moving = [guests[move.guest] for move in moves if move.target and move.starts]
+    templates = {
+        "HA live-migrates {} without downtime": [guest for guest in moving if guest.type == "qemu"],
+        "HA restarts {} on another node, with a short downtime": [guest for guest in moving if guest.type != "qemu"],
+        "HA cannot move {} to a suitable node": [guests[move.guest] for move in moves if not move.target],
+    }
+    return tuple(text.format(listed(list(map(sid_of, affected)))) for text, affected in templates.items() if affected)
