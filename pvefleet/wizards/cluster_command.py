@@ -35,7 +35,7 @@ def wizard(fleet: Fleet, *, answers: str, language: str, options: ChangeOptions)
     says it.
     """
     voice = ClusterVoice(spoken(fleet, language))
-    given = answers_of(fleet, answers, Answers, page="docs/cluster.md", nodes=[])
+    given = answers_of(fleet, answers, Answers, example='nodes = ["pve01", "pve02"] and first = "pve01"', nodes=[])
     seen = preflight(fleet, to="", addresses=(), suite=False)
     if given is None:
         voice.introduce(seen)
@@ -121,7 +121,7 @@ def _procedure(fleet: Fleet, stage: Stage) -> Informed | SetUpQdevice:
     if stage.kind is StageKind.CREATE:
         return membership.create(fleet, fleet.cluster, addresses=stage.addresses, votes="1")
     if stage.kind is StageKind.JOIN:
-        redo = stage.command.endswith("--redo-qdevice")
+        redo = stage.redo_qdevice
         return membership.join(
             fleet, to="", addresses=stage.addresses, votes="1", transport="ssh", fingerprint="", redo_qdevice=redo
         )

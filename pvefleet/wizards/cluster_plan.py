@@ -8,6 +8,7 @@ from dataclasses import replace
 from pvefleet.cluster.preflight import PreflightReport, Standing
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine.acceptance import Accept, require_fit, weigh
 from pvefleet.findings.architecture import SINGLE_LINK
 from pvefleet.findings.catalogue import CATALOGUE
@@ -104,21 +105,22 @@ def checked(answers: Answers, report: PreflightReport) -> Answers:
     strangers = [name for name in answers.nodes if name not in known]
     if strangers:
         raise UsageError(
-            f"{strangers[0]} cannot be in the cluster {report.cluster}",
-            hint=f"hosts.toml lists for it: {', '.join(sorted(known))}",
+            f"{strangers[0]} is not a member of cluster {report.cluster} or a node that can join it",
+            hint=f"choose from these nodes in hosts.toml: {', '.join(sorted(known))}",
         )
     if not answers.nodes:
-        raise UsageError("no node is named", hint="nodes = ['pve01', 'pve02'] in the file of answers")
+        raise UsageError("no nodes were specified", hint="add nodes = ['pve01', 'pve02'] to the answers file")
     if not 0 <= answers.links <= MOST_LINKS:
-        raise UsageError(f"corosync takes 1 to {MOST_LINKS} links, not {answers.links}")
+        raise UsageError(f"corosync supports 1 to {MOST_LINKS} links, not {answers.links}")
     others = [text for text in answers.addresses if _node_of(text) not in answers.nodes]
     if others:
-        raise UsageError(f"{others[0]!r} is the address of none of {', '.join(answers.nodes)}", hint="NODE:LINK=IP")
+        message = f"address {others[0]!r} does not name one of the nodes {', '.join(answers.nodes)}"
+        raise UsageError(message, hint="write it as NODE:LINK=IP")
     if not members(report) and answers.first not in answers.nodes:
-        hint = f"first = {answers.nodes[0]!r} in the file of answers"
+        hint = f"set first = {answers.nodes[0]!r} in the answers file"
         if not answers.first:
-            raise UsageError("there is no cluster yet, and no node named that begins it", hint=hint)
-        raise UsageError(f"{answers.first} cannot begin the cluster: it is not one of its nodes", hint=hint)
+            raise UsageError("the cluster does not exist yet, and no node was chosen to create it on", hint=hint)
+        raise UsageError(f"cannot create the cluster on {answers.first}: it is not in the list of nodes", hint=hint)
     return answers
 
 
@@ -149,19 +151,19 @@ def stages(answers: Answers, report: PreflightReport, given: Sequence[str] = ())
     """Return what is left to do, in order: begin, join, give the odd vote. *given* are values of ``--address``."""
     inside, found = members(report), []
 
-    def stage(kind: StageKind, nodes: tuple[str, ...], words: str, more: str = "") -> Stage:
+    def stage(kind: StageKind, nodes: tuple[str, ...], words: str, *, redo_qdevice: bool = False) -> Stage:
         mine = tuple(text for text in given if _node_of(text) in nodes)
-        flags = "".join(f" --address {text}" for text in mine)
-        return Stage(kind, nodes, f"fab -H {','.join(nodes)} {words}{flags}{more}", addresses=mine)
+        flags = "".join(f" --address {text}" for text in mine) + (" --redo-qdevice" if redo_qdevice else "")
+        command = f"{PROGRAM} -H {','.join(nodes)} {words}{flags}"
+        return Stage(kind, nodes, command, addresses=mine, redo_qdevice=redo_qdevice)
 
     if not inside:
         found.append(stage(StageKind.CREATE, (answers.first,), f"cluster.create {report.cluster}"))
     joining = tuple(name for name in answers.nodes if name not in (*inside, answers.first if not inside else ""))
     if joining:
-        redo = " --redo-qdevice" if _has_qdevice(report) else ""
-        found.append(stage(StageKind.JOIN, joining, "cluster.join", redo))
+        found.append(stage(StageKind.JOIN, joining, "cluster.join", redo_qdevice=_has_qdevice(report)))
     if answers.qdevice:
-        command = f"fab cluster.qdevice-setup {answers.qdevice} --install"
+        command = f"{PROGRAM} cluster.qdevice-setup {answers.qdevice} --install"
         found.append(Stage(StageKind.QDEVICE, (), command, answers.qdevice))
     return tuple(found)
 

@@ -25,7 +25,7 @@ class ClusterVoice(Voice):
 
     def introduce(self, seen: PreflightReport) -> None:
         """Say what this is, and which nodes there are."""
-        purpose = _("This makes one cluster of your Proxmox VE nodes, or adds nodes to a cluster that is there.")
+        purpose = _("This wizard creates a Proxmox VE cluster, or adds nodes to an existing cluster.")
         self._introduce(purpose, seen.cluster)
         console(sys.stderr).print()
 
@@ -37,10 +37,11 @@ class ClusterVoice(Voice):
             return tuple(name for name in named if name not in inside)
 
         return self._ask(
-            _("Which nodes are to join the cluster?"),
+            _("Which nodes should join the cluster?"),
             _(
-                "A node is a machine with Proxmox VE on it. These are in hosts.toml and in no cluster yet: {names}."
-                "\nUsual: all of them. With three or more, one may fail and the others go on.\nExample: {names}"
+                "A node is a server that runs Proxmox VE. These nodes are in hosts.toml and are not in a cluster yet: "
+                "{names}.\nRecommended: all of them. With three or more nodes, the cluster keeps quorum when one "
+                "fails.\nExample: {names}"
             ),
             read,
             proposal=",".join(coming),
@@ -51,14 +52,14 @@ class ClusterVoice(Voice):
         """Ask where it begins."""
         likely = likely if likely in nodes else nodes[0]
         self._begin(
-            _("The cluster begins on one node, and the others join it. Only the first may have guests already.")
+            _("The cluster is created on one node, and the other nodes join it. Only the first node may have guests.")
         )
         return self._ask(
-            _("Which node begins it?"),
+            _("On which node should the cluster be created?"),
             _(
-                "Guests are virtual machines and containers. The first node keeps them, and its storages and users "
-                "become the cluster's; a node that joins loses its own settings. Afterwards all nodes are equal."
-                "\nUsual: the node that has guests, else any.\nExample: {likely}"
+                "The first node keeps its guests (VMs and containers), and its storage and user configuration becomes "
+                "the cluster's. A joining node loses its own configuration. Afterwards, all nodes are equal."
+                "\nRecommended: the node that has guests; otherwise any node.\nExample: {likely}"
             ),
             lambda typed: one_of(typed, nodes),
             proposal=likely,
@@ -68,13 +69,16 @@ class ClusterVoice(Voice):
     def ask_networks(self, known: int) -> int:
         """Ask on how many networks corosync is to have a link; as many as are known where nothing is typed."""
         self._begin(
-            _("The nodes have to hear one another all the time. Of two networks one may fail; to try, one will do.")
+            _(
+                "Corosync needs a reliable network between the nodes. With two networks, the cluster survives the "
+                "failure of one. A single network is enough for testing."
+            )
         )
         return self._ask(
-            _("On how many networks do the nodes talk to one another?"),
+            _("How many corosync links (networks) should the cluster use?"),
             _(
-                "Each network takes a network card and an address in every node."
-                "\nUsual: 2, on two switches, one of them for the cluster alone.\nExample: 2"
+                "Each link needs a network interface and an IP address on every node."
+                "\nRecommended: 2, on separate switches, with one link dedicated to corosync.\nExample: 2"
             ),
             lambda typed: number(typed, 1, MOST_LINKS),
             proposal=str(known or 1),
@@ -86,16 +90,16 @@ class ClusterVoice(Voice):
         Return ``NODE:LINK=IP`` for each that was typed.
         """
         known = {(node.node, one.link): one.address for node in nodes for one in node.addresses if one.link in links}
-        self._begin(_("Each of these networks is a link, and they are counted from 0."))
+        self._begin(_("Corosync links are numbered from 0."))
         typed = []
         for name, link in ((node.node, link) for node in nodes for link in links):
             if (name, link) not in known:
                 address = self._ask(
-                    _("Address of {node} on link {link}?"),
+                    _("IP address of {node} on link {link}?"),
                     _(
-                        "The IP address that {node} has on that network; on the node, ip -br address shows it."
-                        "\nUsual: one that begins alike on all nodes. Enter leaves it open, and the plan says what "
-                        "is missing.\nExample: 10.10.{link}.1"
+                        "The IP address of {node} on that network. To list its addresses, run ip -br address on the "
+                        "node. Press Enter to skip; the plan then shows what is missing."
+                        "\nRecommended: the same subnet on all nodes.\nExample: 10.10.{link}.1"
                     ),
                     _address,
                     node=name,
@@ -113,21 +117,21 @@ class ClusterVoice(Voice):
                 where, _equals, address = text.partition("=")
                 name, _colon, link = where.rpartition(":")
                 if not name or not link.isdecimal() or not address:
-                    raise WrongAnswerError(_("{typed} does not say NODE:LINK=IP, as the lines above do."), typed=text)
+                    raise WrongAnswerError(_("{typed} is not in the format NODE:LINK=IP."), typed=text)
                 one_of(name, names)
                 if address != NO_LINK:
                     _address(address)
             return texts
 
-        self._begin(_("These addresses are known, as NODE:LINK=IP:"))
+        self._begin(_("Configured link addresses (NODE:LINK=IP):"))
         for (name, link), address in known.items():
             console(sys.stderr).print(f"  {name}:{link}={address}")
         (name, link), address = next(iter(known.items()))
         return self._ask(
-            _("Which of them are wrong? Type them as they should be (none: Enter)"),
+            _("Enter any corrections as NODE:LINK=IP (Enter: none):"),
             _(
-                "Over these addresses the nodes talk to one another; they are the links of hosts.toml."
-                "\nUsual: all are right, so Enter. Several have commas between them.\nExample: {example}"
+                "Corosync uses these addresses, which come from the links in hosts.toml. Separate several corrections "
+                "with commas.\nRecommended: press Enter if all addresses are correct.\nExample: {example}"
             ),
             read,
             example=f"{name}:{link}={address}",
@@ -137,16 +141,16 @@ class ClusterVoice(Voice):
         """Ask for the machine that gives the odd vote, where the number of nodes is even."""
         self._begin(
             _(
-                "A cluster works while more than half of its nodes see one another. Yours has an even number of them: "
-                "if they are parted in the middle, neither half works. A machine outside, a QDevice, can decide then."
+                "A cluster needs more than half of its votes for quorum. This cluster has an even number of nodes, so "
+                "if it splits in half, neither half is quorate. A QDevice on an external server breaks the tie."
             )
         )
         return self._ask(
-            _("IP address of such a machine (none: Enter)?"),
+            _("IP address of the QDevice server (Enter: none)?"),
             _(
-                "Any machine with Debian that is always on: a small one will do, but no guest of this cluster. The "
-                "nodes' root has to be able to log in there; what it needs is installed."
-                "\nUsual: one where there are two nodes.\nExample: 192.0.2.9"
+                "Use a Debian server that is always on. It can be small, but must not be a guest of this cluster. The "
+                "nodes need root SSH access to it; the required packages are installed automatically."
+                "\nRecommended: a QDevice for every two-node cluster.\nExample: 192.0.2.9"
             ),
             _address,
         )
@@ -157,4 +161,4 @@ def _address(typed: str) -> str:
     try:
         return str(ipaddress.ip_address(typed)) if typed else ""
     except ValueError as error:
-        raise WrongAnswerError(_("{typed} is no IP address, such as 10.10.10.1."), typed=typed) from error
+        raise WrongAnswerError(_("{typed} is not a valid IP address. Example: 10.10.10.1"), typed=typed) from error

@@ -88,6 +88,7 @@ class Stage:
         command: what an operator would type for it.
         host: the machine of the QDevice, or empty.
         addresses: the values of ``--address``.
+        redo_qdevice: whether the join removes the QDevice and sets it up again.
     """
 
     kind: StageKind
@@ -95,6 +96,7 @@ class Stage:
     command: str
     host: str = ""
     addresses: tuple[str, ...] = ()
+    redo_qdevice: bool = False
 
 
 @dataclass(frozen=True, slots=True)

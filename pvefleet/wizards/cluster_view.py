@@ -14,20 +14,20 @@ from pvefleet.wizards.cluster_report import NodeLinks, StageKind, Topic, WizardR
 from pvefleet.wizards.view import print_checklist, print_stages
 
 _TOPICS = {
-    Topic.VERSIONS: _("the same version of Proxmox VE on every node"),
-    Topic.NAMES: _("names that resolve to the nodes' own addresses, not to 127.0.1.1"),
-    Topic.CLOCKS: _("clocks that agree (NTP)"),
-    Topic.ADDRESSES: _("an address of its own for every node on every link"),
-    Topic.LINKS: _("a second link between the nodes, over another network"),
-    Topic.PORTS: _("open ports: TCP 22 and 8006, UDP 5405 and up"),
-    Topic.NETWORK: _("a network that is fast enough and carries full packets"),
-    Topic.GUESTS: _("no guests on the nodes that join"),
-    Topic.LEFTOVERS: _("no leftovers of another cluster"),
+    Topic.VERSIONS: _("all nodes run the same Proxmox VE version"),
+    Topic.NAMES: _("host names resolve to the nodes' own addresses, not to 127.0.1.1"),
+    Topic.CLOCKS: _("clocks are synchronized (NTP)"),
+    Topic.ADDRESSES: _("every node has a unique address on every corosync link"),
+    Topic.LINKS: _("corosync has a redundant link on a separate network"),
+    Topic.PORTS: _("the required ports are open: TCP 22 and 8006, UDP 5405 and up"),
+    Topic.NETWORK: _("network latency is low, and full-size packets get through"),
+    Topic.GUESTS: _("the joining nodes have no guests"),
+    Topic.LEFTOVERS: _("no node has leftover configuration from another cluster"),
 }
 _KINDS = {
-    StageKind.CREATE: _("begin the cluster on one node"),
-    StageKind.JOIN: _("let the others join, one after another"),
-    StageKind.QDEVICE: _("set up the QDevice, the vote from outside"),
+    StageKind.CREATE: _("create the cluster on the first node"),
+    StageKind.JOIN: _("join the other nodes, one at a time"),
+    StageKind.QDEVICE: _("set up the QDevice (external vote)"),
 }
 
 
@@ -36,16 +36,16 @@ def print_wizard(report: WizardReport, console: Console) -> None:
     say = translator(report.language)
     print_checklist(report.cluster, ((_TOPICS[one.topic], one.well) for one in report.checklist), console, say)
     if not report.stages:
-        console.print(say(_("Everybody is in the cluster already: there is nothing to do.")))
+        console.print(say(_("All nodes are already in the cluster. There is nothing to do.")))
     else:
         _print_links(report.links, say(_("NODE")), say(_("LINKS")), console)
     print_stages(report.stages, _KINDS, console, say)
     console.print()
-    print_findings(report.findings, console, well=say(_("Nothing speaks against it.")), say=say)
+    print_findings(report.findings, console, well=say(_("All pre-checks passed.")), say=say)
     risks = {f"{one.code}:{one.subject}" for one in report.findings if one.acceptable}
     if report.refusals and risks.issuperset(report.refusals):
         flags = " ".join(f"--accept {shlex.quote(key)}=REASON" for key in report.refusals)
-        console.print(Text.assemble((say(_("To take the risk:")), "hint"), f" {flags}"), soft_wrap=True)
+        console.print(Text.assemble((say(_("To accept the risk, add:")), "hint"), f" {flags}"), soft_wrap=True)
 
 
 def _print_links(links: Sequence[NodeLinks], node: str, heading: str, console: Console) -> None:

@@ -35,19 +35,20 @@ def spoken(fleet: Fleet, language: str) -> str:
     usual = next((variables[name] for name in ("LC_ALL", "LC_MESSAGES", "LANG") if variables.get(name)), "")
     chosen = language or ("fr" if usual.startswith("fr") else "en")
     if chosen not in LANGUAGES:
-        raise UsageError(f"--language takes {' or '.join(LANGUAGES)}, not {chosen!r}")
+        raise UsageError(f"--language must be {' or '.join(LANGUAGES)}, not {chosen!r}")
     return chosen
 
 
-def answers_of(fleet: Fleet, file: str, kind: type[A], *, page: str, **usual: object) -> A | None:
+def answers_of(fleet: Fleet, file: str, kind: type[A], *, example: str, **usual: object) -> A | None:
     """Return the answers of a TOML file, or None where there is none, and somebody to ask.
 
-    *usual* are values of keys that the file may leave out; *page* of the documents shows such a file.
+    *usual* are values of keys that the file may leave out; *example* is the content of a minimal file.
     """
     if not file:
         if fleet.environment.interactive:
             return None
-        raise UsageError("there is no terminal to ask on", hint=f"--answers FILE; {page} shows one")
+        hint = f"pass --answers FILE, a TOML file with keys such as {example}"
+        raise UsageError("the wizard cannot ask questions without a terminal", hint=hint)
 
     def build(table: dict[str, Any]) -> A:
         return decode_as(kind, usual | table)
@@ -70,7 +71,7 @@ def carried_out(report: R, options: ChangeOptions, begin: Begin) -> R:
     if not options.as_json:
         present_plan(report, view_of)
     if not options.yes and not Voice(report.language).agrees():
-        raise Refused("nothing was changed: the answer was no")
+        raise Refused("the plan was declined; no changes were made")
     results, code = [], ExitCode.OK
     for one in report.stages:
         outcome, run, why = StageOutcome.WAITS, "", ""

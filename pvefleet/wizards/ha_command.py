@@ -9,7 +9,7 @@ from pvefleet.cluster.status import GuestState
 from pvefleet.core.errors import ExitCode
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.wizards import ha_plan
+from pvefleet.wizards import ha_checks, ha_plan
 from pvefleet.wizards.command import answers_of, carried_out, spoken
 from pvefleet.wizards.ha_questions_view import HaVoice
 from pvefleet.wizards.ha_report import HaAnswers, HaStageResult, HaWizardReport
@@ -23,7 +23,7 @@ def wizard(fleet: Fleet, *, answers: str, language: str, options: ChangeOptions)
     says it.
     """
     voice = HaVoice(spoken(fleet, language))
-    given = answers_of(fleet, answers, HaAnswers, page="docs/ha.md")
+    given = answers_of(fleet, answers, HaAnswers, example='guests = "104,105"')
     facts = fleet.facts(*ha_plan.READS)
     report = _planned(facts, given or _ask(facts, voice), voice.language)
     return carried_out(report, options, lambda stage, how: change(fleet, ha_plan.procedure(stage), how))
@@ -43,8 +43,10 @@ def _ask(facts: ClusterFacts, voice: HaVoice) -> HaAnswers:
     if len(chosen) > 1 and ha_plan.knows_rules(facts):
         said = replace(said, together=voice.ask_together(lambda text: _fits(facts, said, together=text)))
         said = replace(said, apart=voice.ask_apart(lambda text: _fits(facts, said, apart=text)))
-    prefer = voice.ask_nodes(lambda text: _fits(facts, said, prefer=text))
-    return replace(said, prefer=prefer, shutdown=voice.ask_shutdown(ha_plan.policy(facts), ha_plan.POLICIES))
+    said = replace(said, prefer=voice.ask_nodes(lambda text: _fits(facts, said, prefer=text)))
+    if (restrictable := ha_plan.restrictable(facts, said)) and voice.ask_restrict_to_replicas(restrictable):
+        said = replace(said, restrict_to_replicas=restrictable)
+    return replace(said, shutdown=voice.ask_shutdown(ha_plan.policy(facts), ha_plan.POLICIES))
 
 
 def _fits(facts: ClusterFacts, said: HaAnswers, **more: str) -> None:
@@ -54,18 +56,20 @@ def _fits(facts: ClusterFacts, said: HaAnswers, **more: str) -> None:
 
 def _planned(facts: ClusterFacts, said: HaAnswers, language: str) -> HaWizardReport:
     intended = ha_plan.intention(facts, said)
-    losses, of_losses = ha_plan.losses(intended.then)
-    found = ha_plan.findings(facts, intended, of_losses)
-    refusals = ha_plan.in_the_way(found)
+    losses, of_losses = ha_checks.losses(intended.then)
+    found = ha_checks.findings(facts, intended, of_losses)
+    refusals = ha_checks.in_the_way(found)
     return HaWizardReport(
         cluster=facts.cluster,
         language=language,
         answers=said,
-        practices=ha_plan.practices(found),
+        practices=ha_checks.practices(found),
         losses=losses,
         stages=tuple(HaStageResult(one, StageOutcome.WOULD) for one in intended.stages),
         by_hand=ha_plan.by_hand(facts, said),
         findings=found,
         refusals=refusals,
         exit_code=ExitCode.REFUSED if refusals else ExitCode.OK,
+        starts=ha_checks.starts(facts, said),
+        moves=ha_checks.moves(facts, intended.then),
     )

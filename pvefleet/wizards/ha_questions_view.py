@@ -27,7 +27,8 @@ class HaVoice(Voice):
 
     def introduce(self, cluster: str, guests: Sequence[Guest], managed: Sequence[Guest]) -> None:
         """Say what this is, and which guests there are."""
-        self._introduce(_("This puts guests under HA: if their node dies, others start them again."), cluster)
+        purpose = _("This wizard sets up HA, which restarts guests on another node when their node fails.")
+        self._introduce(purpose, cluster)
         under = {one.vmid for one in managed}
         for one in guests:
             line = f"  {one.vmid} {one.name or ''} ({one.node}, {one.state}{', HA' if one.vmid in under else ''})"
@@ -37,11 +38,11 @@ class HaVoice(Voice):
     def ask_guests(self, proposal: str, check: Check) -> str:
         """Ask who is to be under HA."""
         return self._ask(
-            _("Which guests are to be under HA?"),
+            _("Which guests should HA manage?"),
             _(
-                "By numbers, names or tags. HA starts a guest again when it stops by itself, and on another node when "
-                "its own dies; so its disks have to be on shared storage, or replicated."
-                "\nUsual: guests that others need, no test machines.\nExample: 104,105,@tag-prod"
+                "Select guests by VMID, name or tag. HA restarts a guest that stops unexpectedly, and recovers it on "
+                "another node if its node fails. Its disks must therefore be on shared storage or be replicated."
+                "\nRecommended: production guests, not test guests.\nExample: 104,105,@tag-prod"
             ),
             lambda typed: _checked(typed, check),
             proposal=proposal,
@@ -50,8 +51,8 @@ class HaVoice(Voice):
     def ask_start(self, off: Sequence[Guest]) -> bool:
         """Ask whether those are started that are off."""
         return self._ask(
-            _("These are off: {names}. Start them? [y/N]"),
-            _("With n, HA keeps them off until somebody starts them.\nUsual: n.\nExample: n"),
+            _("These guests are stopped: {names}. Start them? [y/N]"),
+            _("If you answer n, HA keeps the guests stopped until you start them.\nRecommended: n.\nExample: n"),
             yes_or_no,
             names=", ".join(str(one.vmid) for one in off),
         )
@@ -59,31 +60,48 @@ class HaVoice(Voice):
     def ask_restarts(self) -> int:
         """Ask how often a start is tried again."""
         return self._ask(
-            _("If one does not start, how many more times is HA to try on the same node?"),
-            _("After that it tries another node once, and then gives the guest up.\nUsual: 1.\nExample: 2"),
+            _("How many times should HA retry a failed start on the same node?"),
+            _(
+                "This is the max_restart option. After these retries, HA tries one other node and then puts the "
+                "resource into the error state.\nRecommended: 1.\nExample: 2"
+            ),
             lambda typed: number(typed, 0, _MOST_TRIES),
             proposal="1",
         )
 
     def ask_nodes(self, check: Check) -> tuple[str, ...]:
         """Ask which nodes guests prefer."""
-        self._begin(_("Guests can be on any node. They can also prefer some, and go back to them."))
+        self._begin(_("By default, HA can run a guest on any node. A guest with preferred nodes fails back to them."))
         return self._ask(
-            _("Which nodes do they prefer, the best first (none: Enter)?"),
+            _("Preferred nodes, highest priority first (Enter: none)?"),
             _(
-                "Nodes with commas between them are for all of these guests. For some alone: their numbers, =, and the "
-                "nodes.\nUsual: none, so that HA spreads them.\nExample: 104=pve03,pve01 105=pve01"
+                "A comma-separated list of nodes applies to all selected guests. For individual guests, write "
+                "VMIDS=NODES.\nRecommended: none, so that HA distributes the guests."
+                "\nExample: 104=pve03,pve01 105=pve01"
             ),
             lambda typed: _several(typed, check),
+        )
+
+    def ask_restrict_to_replicas(self, vmids: str) -> bool:
+        """Offer strict node affinity rules for the guests whose replicas are on only some nodes."""
+        self._begin(_("HA does not check for replicas. A guest that it moves to a node without one cannot start."))
+        self._say(_("These guests are replicated to only some nodes: {names}."), names=vmids.replace(",", ", "))
+        return self._ask(
+            _("Restrict them to the nodes that have their disks or replicas? [Y/n]"),
+            _(
+                "The wizard creates strict node affinity rules (restricted groups on Proxmox VE 8). Answer n if you "
+                "plan to replicate these guests to all nodes instead.\nRecommended: y.\nExample: y"
+            ),
+            lambda typed: yes_or_no(typed or "y"),
         )
 
     def ask_together(self, check: Check) -> tuple[str, ...]:
         """Ask who has to be on one node."""
         return self._ask(
-            _("Which guests have to be on the same node (none: Enter)?"),
+            _("Which guests must run on the same node (Enter: none)?"),
             _(
-                "Such as a program and its database, where the network between them is too slow. If one moves, all do."
-                "\nUsual: none.\nExample: 1001,1002"
+                "For example, an application and its database, if the network between nodes is too slow. When one of "
+                "these guests moves, HA moves the others too.\nRecommended: none.\nExample: 1001,1002"
             ),
             lambda typed: _several(typed, check),
         )
@@ -91,26 +109,29 @@ class HaVoice(Voice):
     def ask_apart(self, check: Check) -> tuple[str, ...]:
         """Ask who must not be on one node."""
         return self._ask(
-            _("Which guests must never be on the same node (none: Enter)?"),
+            _("Which guests must run on different nodes (Enter: none)?"),
             _(
-                "Such as a database and its copy: one node that dies takes only one of them. It is always strict: with "
-                "fewer nodes than guests, one stays down.\nUsual: guests that do the same work.\nExample: 104,105"
+                "For example, a database and its standby, so that a node failure affects only one of them. The rule is "
+                "always strict: with fewer nodes than guests, a guest stays down."
+                "\nRecommended: guests that provide the same service.\nExample: 104,105"
             ),
             lambda typed: _several(typed, check),
         )
 
     def ask_shutdown(self, now: str, known: Sequence[str]) -> str:
         """Ask what becomes of a node's guests when it is shut down."""
-        self._begin(_("When a node is shut down or rebooted on purpose, its guests can wait for it, or move away."))
+        self._begin(_("The HA shutdown policy decides what happens to guests when you shut down or reboot their node."))
         return self._ask(
-            _("What should happen to them?"),
+            _("Shutdown policy (Enter keeps the current one)?"),
             _(
-                "migrate: they move away before, and come back. failover: they are stopped, and started elsewhere. "
-                "freeze: they wait for the node. conditional: freeze for a reboot, failover for a shutdown."
-                "\nUsual: migrate.\nExample: migrate"
+                "migrate: guests are migrated away first and move back later.\nfailover: guests are stopped and "
+                "recovered on other nodes.\nfreeze: guests are stopped until their node is back.\nconditional: freeze "
+                "for a reboot, failover for a shutdown.\nDefault: {now}, the cluster's current policy. Type migrate to "
+                "avoid downtime.\nExample: migrate"
             ),
             lambda typed: one_of(typed, known),
             proposal=now,
+            now=now,
         )
 
 

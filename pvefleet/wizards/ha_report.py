@@ -21,6 +21,7 @@ class HaAnswers:
         prefer: where they are to be, the best node first: ``pve03,pve01`` for all, ``104,105=pve03`` for some.
         together, apart: guests that are to be on one node, or on different ones: ``104,105`` each.
         shutdown: what becomes of a node's guests when it is shut down or rebooted; empty: as it is.
+        restrict_to_replicas: the guests that HA may run only on nodes that have their disks or replicas; empty: none.
     """
 
     guests: str
@@ -30,6 +31,7 @@ class HaAnswers:
     together: tuple[str, ...] = ()
     apart: tuple[str, ...] = ()
     shutdown: str = ""
+    restrict_to_replicas: str = ""
 
 
 class Practice(StrEnum):
@@ -72,6 +74,7 @@ class HaStageKind(StrEnum):
     TOGETHER = "together"
     APART = "apart"
     PREFER = "prefer"
+    REPLICAS = "replicas"
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +118,8 @@ class HaWizardReport:
         findings: what speaks against it, the worst first.
         refusals: those of them that stand in the way, by ``CODE:SUBJECT``.
         exit_code: 0 done or planned; 3 refused, nothing changed; 20 or 21 a stage broke off.
+        starts: the stopped guests that HA starts once they are added.
+        moves: the guests that HA moves because of the new rules, ``GUEST -> NODE`` each.
     """
 
     cluster: str
@@ -127,3 +132,5 @@ class HaWizardReport:
     findings: tuple[Finding, ...]
     refusals: tuple[str, ...]
     exit_code: ExitCode
+    starts: tuple[str, ...] = ()
+    moves: tuple[str, ...] = ()

@@ -5,25 +5,28 @@ from __future__ import annotations
 from rich.console import Console
 from rich.text import Text
 
+from pvefleet.core.words import listed
 from pvefleet.views.console import print_led
-from pvefleet.views.findings import print_findings
+from pvefleet.views.findings import Say, print_findings
 from pvefleet.views.translation import _, translator
 from pvefleet.wizards.ha_report import HaStageKind, HaWizardReport, Practice
+from pvefleet.wizards.report import StageOutcome
 from pvefleet.wizards.view import print_checklist, print_stages
 
 _PRACTICES = {
-    Practice.VOTES: _("quorum stays when one node is lost: three nodes, or two and a QDevice"),
-    Practice.LINKS: _("a second link between the nodes, over another network"),
-    Practice.WATCHDOGS: _("a watchdog on each node, which resets it if it is cut off"),
-    Practice.DISKS: _("disks that other nodes have too: shared, or replicated"),
-    Practice.ROOM: _("a place on the others for each guest if one node is lost"),
-    Practice.RULES: _("rules that HA can follow, and that do not contradict one another"),
+    Practice.VOTES: _("quorum survives a node failure (three nodes, or two and a QDevice)"),
+    Practice.LINKS: _("corosync has a redundant link on a separate network"),
+    Practice.WATCHDOGS: _("every node has a working watchdog for fencing"),
+    Practice.DISKS: _("guest disks and devices are available on every node that HA may choose"),
+    Practice.ROOM: _("every HA resource has a recovery node with enough memory"),
+    Practice.RULES: _("the HA rules have no conflicts"),
 }
 _KINDS = {
-    HaStageKind.ADD: _("put guests under HA"),
-    HaStageKind.TOGETHER: _("keep guests together on one node"),
-    HaStageKind.APART: _("keep guests apart, each on a node of its own"),
-    HaStageKind.PREFER: _("say which nodes guests prefer"),
+    HaStageKind.ADD: _("add the guests as HA resources"),
+    HaStageKind.TOGETHER: _("keep guests on the same node (resource affinity rule)"),
+    HaStageKind.APART: _("keep guests on different nodes (resource affinity rule)"),
+    HaStageKind.PREFER: _("set the preferred nodes"),
+    HaStageKind.REPLICAS: _("restrict guests to the nodes that have their disks or replicas"),
 }
 
 
@@ -32,18 +35,29 @@ def print_ha_wizard(report: HaWizardReport, console: Console) -> None:
     say = translator(report.language)
     print_checklist(report.cluster, ((_PRACTICES[one.practice], one.well) for one in report.practices), console, say)
     if not report.stages:
-        console.print(say(_("All of this is so already: there is nothing to do.")))
+        console.print(say(_("The HA resources and rules already exist. There are no commands to run.")))
     print_stages(report.stages, _KINDS, console, say)
     if report.by_hand:
-        console.print(Text(say(_("To do by hand, as no command here does it:")), "title"))
+        console.print(Text(say(_("Run this command yourself; the wizard does not run it:")), "title"))
     for line in report.by_hand:
         console.print(f"   {line}", soft_wrap=True)
     console.print()
-    console.print(Text(say(_("If one node were lost after that (an estimate):")), "title"))
+    console.print(Text(say(_("Estimated outcome if a node fails after these changes:")), "title"))
     for loss in report.losses:
         lines = [Text(", ".join(loss.restarted))] if loss.restarted else []
         lines += [Text(say(_("{} stays down: {}")).format(*one.split(": ", 1)), "bad") for one in loss.down]
-        lines = lines or [Text(say(_("no guest has to start elsewhere")))]
+        lines = lines or [Text(say(_("no HA resource needs recovery")))]
         print_led(f"{loss.node}: ", "", Text("\n").join(lines), console)
     console.print()
-    print_findings(report.findings, console, well=say(_("Nothing speaks against it.")), say=say)
+    print_findings(report.findings, console, well=say(_("All pre-checks passed.")), say=say)
+    if any(result.outcome is StageOutcome.WOULD for result in report.stages):
+        _print_impact(report, console, say)
+
+
+def _print_impact(report: HaWizardReport, console: Console, say: Say) -> None:
+    """Print the guests that HA starts or moves. This comes last, so that it is next to the prompt."""
+    lines = [say(_("HA starts {}")).format(listed(report.starts))] if report.starts else []
+    if report.moves:
+        lines.append(say(_("HA moves {} (VMs migrate live, containers restart)")).format(listed(report.moves)))
+    if lines:
+        print_led(say(_("Impact:")) + " ", "warn", Text("\n".join(lines)), console)

@@ -58,18 +58,19 @@ class Voice:
     def _introduce(self, purpose: str, cluster: str) -> None:
         """Say what this is, and how to answer."""
         self._say(purpose)
-        self._say(_("Nothing is changed before you have seen the whole plan and agreed."))
-        self._say(_("Enter takes the answer in brackets; ? explains a question."))
+        self._say(_("No changes are made until you have seen and confirmed the whole plan."))
+        self._say(_("Press Enter to accept the default in brackets, or type ? for help."))
         self._say(_("Cluster: {name}"), name=cluster)
 
     def agrees(self) -> bool:
         """Ask for the one consent."""
         console(sys.stderr).print()
         return self._ask(
-            _("Do all of this? [y/N]"),
+            _("Run these commands? [y/N]"),
             _(
-                "With y, the commands above are run one after another. If one stops, start the wizard again: it goes "
-                "on from there. With n or Enter, nothing is changed.\nUsual: read the plan, then y.\nExample: y"
+                "Type y to run the commands above in order. If a command fails, start the wizard again to continue "
+                "from there. Type n or press Enter to make no changes."
+                "\nRecommended: read the plan, then type y.\nExample: y"
             ),
             yes_or_no,
         )
@@ -78,19 +79,21 @@ class Voice:
 def yes_or_no(typed: str) -> bool:
     """Return whether that was a yes; Enter is a no."""
     if typed.lower() not in _YES:
-        raise WrongAnswerError(_("Type y for yes, or n for no."))
+        raise WrongAnswerError(_("Type y for yes or n for no."))
     return _YES[typed.lower()]
 
 
 def number(typed: str, least: int, most: int) -> int:
     """Return a number within these bounds."""
     if not (typed.isascii() and typed.isdecimal() and least <= int(typed) <= most):
-        raise WrongAnswerError(_("It has to be a number from {least} to {most}."), least=least, most=most)
+        raise WrongAnswerError(_("Enter a number from {least} to {most}."), least=least, most=most)
     return int(typed)
 
 
 def one_of(typed: str, known: Sequence[str]) -> str:
     """Return what was typed, if it is one of those."""
     if typed not in known:
-        raise WrongAnswerError(_("{name} is none of these: {known}."), name=typed, known=", ".join(known))
+        raise WrongAnswerError(
+            _("{name} is not a valid choice. Choose from: {known}."), name=typed, known=", ".join(known)
+        )
     return typed

@@ -8,6 +8,7 @@ from typing import Any
 from rich.console import Console
 from rich.text import Text
 
+from pvefleet.core.program import PROGRAM
 from pvefleet.views.findings import Say
 from pvefleet.views.translation import _
 from pvefleet.wizards.report import Result, StageOutcome
@@ -15,9 +16,9 @@ from pvefleet.wizards.report import Result, StageOutcome
 _OUTCOMES = {
     StageOutcome.WOULD: ("", ""),
     StageOutcome.DONE: (_("done"), "good"),
-    StageOutcome.REFUSED: (_("refused, nothing of it was changed"), "bad"),
-    StageOutcome.BROKEN_OFF: (_("broke off midway"), "bad"),
-    StageOutcome.WAITS: (_("waits for the one before"), "warn"),
+    StageOutcome.REFUSED: (_("refused; this command made no changes"), "bad"),
+    StageOutcome.BROKEN_OFF: (_("interrupted"), "bad"),
+    StageOutcome.WAITS: (_("not started"), "warn"),
 }
 
 
@@ -40,4 +41,4 @@ def print_stages(stages: Sequence[Result], kinds: Mapping[Any, str], console: Co
         if result.why:
             console.print(Text(f"   {result.why}"))
         if result.outcome is StageOutcome.BROKEN_OFF:
-            console.print(f"   fab run.resume {result.run}" if result.run else "   fab run.list", soft_wrap=True)
+            console.print(f"   {PROGRAM} {f'run.resume {result.run}' if result.run else 'run.list'}", soft_wrap=True)

@@ -1,0 +1,66 @@
+"""The nodes on which HA can start a guest with replicated disks. HA itself does not check for replicas."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.guests.fit import Doubt
+from pvefleet.guests.guest_inventory import Guest, guest_inventory
+from pvefleet.guests.node_fit import needs_of
+from pvefleet.guests.replication_jobs import copies_to
+from pvefleet.guests.snapshot_disks import view
+from pvefleet.ha import rules_command
+from pvefleet.ha.guest_steps import DISABLED, IGNORED
+from pvefleet.ha.node_choice import bonds
+from pvefleet.ha.rule_wish import known_nodes, sid_of
+from pvefleet.wizards.supposed_ha import view_of
+
+
+def replica_nodes(facts: ClusterFacts) -> Mapping[int, frozenset[str]]:
+    """Return the replication targets of each guest that has replicated local disks."""
+    replication = view(facts)
+    targets: dict[int, set[str]] = defaultdict(set)
+    for job in replication.jobs:
+        if not job.remove_job:
+            targets[job.guest].add(copies_to(replication, job))
+    return {
+        guest.vmid: frozenset(targets[guest.vmid])
+        for guest in guest_inventory(facts).guests
+        if guest.vmid in targets and not isinstance(needs := needs_of(facts, guest), Doubt) and needs.disks
+    }
+
+
+def partly_replicated(
+    facts: ClusterFacts, selected: Sequence[Guest]
+) -> Iterator[tuple[tuple[Guest, ...], frozenset[str]]]:
+    """Yield the selected HA resources whose disks are on some nodes but not on all, with those nodes.
+
+    Guests that are kept together must share one node affinity rule. They are yielded together, with their common nodes.
+    """
+    ha, replicas = view_of(facts), replica_nodes(facts)
+    resources, companions = ha.resources or {}, bonds(ha).mates
+    managed = {sid_of(guest): guest for guest in guest_inventory(facts).guests if sid_of(guest) in resources}
+    handled: set[str] = set()
+    for guest in selected:
+        sid = sid_of(guest)
+        if guest.vmid not in replicas or sid in handled or sid not in managed:
+            continue
+        if resources[sid].state in (IGNORED, DISABLED):
+            continue
+        guests = tuple(managed[other] for other in sorted(companions.get(sid, {sid})) if other in managed)
+        handled.update(map(sid_of, guests))
+        nodes = ha.nodes.intersection(*(replicas[each.vmid] | {each.node} for each in guests if each.vmid in replicas))
+        if 1 < len(nodes) < len(ha.nodes):
+            yield guests, nodes
+
+
+def ranked(facts: ClusterFacts, nodes: Collection[str], preferred: str) -> str:
+    """Return *nodes* as a value of ``--prefer``, in the order of the *preferred* value. Unranked nodes come last."""
+    remaining = set(known_nodes(facts, list(nodes)))
+    ranks = []
+    for names in rules_command.wish(prefer=preferred).prefer:
+        ranks.append(remaining.intersection(known_nodes(facts, names)))
+        remaining -= ranks[-1]
+    return ",".join("/".join(sorted(rank)) for rank in (*ranks, remaining) if rank)
