@@ -1,4 +1,4 @@
-"""``inv`` on a node: the same tasks with that node's own view. On a workstation: the lab and the developers' chores."""
+"""The tasks of a checkout's Invoke: the lab, developer tasks, and the operator's tasks for the local node only."""
 
 import sys
 from pathlib import Path
@@ -9,7 +9,7 @@ from invoke.exceptions import Exit
 import fabfile
 from lab.cli import demo_task
 from lab.cli import ns as lab
-from pvefleet.app.command_line import prepare_stock
+from pvefleet.app.parser_hooks import prepare_stock
 
 _TREE = Path(__file__).resolve().parent
 demo = demo_task([str(Path(sys.executable).with_name("fab"))], lambda: _TREE / ".lab")
@@ -17,7 +17,7 @@ demo = demo_task([str(Path(sys.executable).with_name("fab"))], lambda: _TREE / "
 
 @task(auto_shortflags=False)
 def docs(_):
-    """Write the generated files under docs/: findings and schemas."""
+    """Regenerate the reference pages and schemas."""
     from docs.generate import write
 
     for path in write():
@@ -27,12 +27,15 @@ def docs(_):
 @task(
     auto_shortflags=False,
     help={
-        "only": "One measure; docs/benchmarks.md lists them.",
-        "quick": "Fewer runs, no large lab.",
+        "only": "Run only this benchmark; benchmarks/results.md lists them.",
+        "quick": "Use fewer repetitions and skip the large lab.",
     },
 )
 def bench(_, only="", quick=False):
-    """Measure the tool against others; a whole run, less than an hour, is kept in benchmarks/results.md."""
+    """Run the benchmarks.
+
+    A full run takes less than an hour and is saved in benchmarks/results.md.
+    """
     from benchmarks.commands import BenchError
     from benchmarks.run import main
 

@@ -15,8 +15,8 @@ end_without_cleanup()
 from invoke import Collection
 
 from fabfile import cluster, guest, ha, node, replication, run, runbook, snapshot
-from pvefleet.app.command_line import prepare_stock
 from pvefleet.app.heap import collect_rarely
+from pvefleet.app.parser_hooks import prepare_stock
 from pvefleet.app.scope import Targets
 from pvefleet.app.task import fleet
 from pvefleet.views.pipes import quiet_on_a_closed_pipe
@@ -27,21 +27,18 @@ collect_rarely()
 
 @fleet(targets=Targets.NONE, local=True)
 def emergency(_):
-    """Show the commands for when something is wrong.
-
-    What fab alone shows, too.
-    """
+    """List the commands for an emergency."""
     from pvefleet.status.help import EmergencyReport
 
     return EmergencyReport()
 
 
-@fleet(targets=Targets.NONE, local=True, names=("code",), help={"code": "Its code, or how that begins."})
+@fleet(targets=Targets.NONE, local=True, names=("code",), help={"code": "A finding code, or a prefix of one."})
 def explain(_, code):
-    """Explain a finding, and what to do.
+    """Explain a finding code and its fix.
 
-    By the code that stands behind it. The beginning of a code lists all of them.
-    Exit codes: 0, 2 there is none.
+    Reports show the code next to each finding. A prefix lists all matching codes.
+    Exit codes: 0 found, 2 unknown code.
 
       pvefleet explain NOD-E-0001
       pvefleet explain QUO
@@ -53,10 +50,10 @@ def explain(_, code):
 
 @fleet(targets=Targets.NONE, local=True, names=("shell",), help={"shell": "bash, zsh or fish."})
 def completion(_, shell):
-    """Print what makes a shell complete.
+    """Print a shell completion script.
 
-    Tasks, options, nodes, guests, snapshots, runs: from hosts.toml, and from what
-    reports have shown before. No node is asked. For fab, inv and pvefleet.
+    Completes commands, options, nodes, guests, snapshots and runs. The names come
+    from hosts.toml and from earlier reports; no node is contacted.
 
       source <(pvefleet completion bash)
     """
@@ -65,12 +62,18 @@ def completion(_, shell):
     return completion_for(shell)
 
 
-@fleet(targets=Targets.NONE, local=True, json_alone=True, names=("parser",), help={"parser": "Its name; ? lists all."})
+@fleet(
+    targets=Targets.NONE,
+    local=True,
+    json_alone=True,
+    names=("parser",),
+    help={"parser": "The parser name; ? lists all parsers."},
+)
 def parse(_, parser):
-    """Turn a native output or file into JSON.
+    """Convert native output or a file to JSON.
 
-    For scripts. It reads standard input, and asks no node.
-    Exit codes: 0, 2 there is no such parser, 13 the text was not understood.
+    For scripts. Reads standard input and contacts no node.
+    Exit codes: 0 done, 2 unknown parser, 13 unparsable input.
 
       pvefleet parse guest_conf </etc/pve/qemu-server/100.conf
       corosync-quorumtool -s | pvefleet parse corosync_quorumtool

@@ -1,4 +1,4 @@
-"""The command ``pvefleet``: what ``fab`` is in a checkout, and as a single file on a node what ``inv`` is there."""
+"""The command ``pvefleet``: installed on a workstation, or as a single file on a node."""
 
 from __future__ import annotations
 
@@ -48,13 +48,17 @@ def _on_node() -> Program:
 
 
 def _tasks() -> Collection:
-    """Return the operator's tasks; the lab's as well where the command line names one."""
-    tasks = _operators_tasks()
-    if any(word.startswith("lab") for word in sys.argv[1:]):
+    """Return the operator's tasks, and the lab's unless the command line names an operator's task: they load slowly."""
+    from pvefleet.app.command_line import SHORT_NAMES
+
+    tasks, words = _operators_tasks(), sys.argv[1:]
+    nouns = {*tasks.collections, *tasks.tasks, *SHORT_NAMES}
+    names_task = any(word.partition(".")[0] in nouns for word in words)
+    if not names_task or any(word.startswith("lab") for word in words):
         from lab.cli import ns
 
         tasks.add_collection(ns)
-    if "demo" in [word for word in sys.argv[1:] if not word.startswith("-")][:1]:
+    if not names_task:
         from lab.cli import demo_task
         from pvefleet.fleet.environment import current
 

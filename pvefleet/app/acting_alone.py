@@ -39,5 +39,5 @@ def acting_alone(environment: Environment, node: Node, *, named: bool) -> Fleet:
 
 
 def _not_asked(name: str, by: str) -> Node:
-    why = f"{name} is not asked: {by} acts alone"
+    why = f"{name} was not contacted: this command only uses the local node, {by}"
     return SkippedNode(name, Unreachable(name, why, reason=UnreachableReason.NOT_TRIED))

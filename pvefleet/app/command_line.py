@@ -6,23 +6,30 @@ each word is put behind the option that it stands for, before Invoke reads them.
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from invoke import Collection, Program
-from invoke.exceptions import Exit
+from invoke import Collection
 from invoke.parser.argument import Argument
 from invoke.parser.context import ParserContext, to_flag
 from invoke.parser.parser import Parser
 
-from pvefleet.app.task import NODE_ARGUMENT, FleetTask, report_error
-from pvefleet.app.task_list import lists, show_list, show_task_help
-from pvefleet.core.errors import PvefleetError, UsageError
-from pvefleet.core.program import PROGRAM
+from pvefleet.app.task import NODE_ARGUMENT, FleetTask
+from pvefleet.core.errors import UsageError
 
 HOSTS = "H"
 """Fabric's name for ``-H``."""
+
+HELP = "help"
+SHORT_NAMES = {"status": "cluster.status"}
+"""Further names of tasks. They are only recognized at the start of a command line."""
+
+_DOCUMENTED = frozenset({HOSTS, "i", "t", "alone", "help", "list", "version", "prompt-for-passphrase"})
+
+
+def is_documented(core_option: Argument) -> bool:
+    """Check whether a core option is worth suggesting. Most of Fabric's options have no effect on our tasks."""
+    return core_option.name in _DOCUMENTED
 
 
 class TypedTask:
@@ -116,13 +123,40 @@ class TypedTask:
             if name not in self.given:
                 options += [to_flag(place.names[0]), word]
             elif set(word.split(",")) != set(self.given[name].split(",")):
-                says = f"--{place.names[0]} says {self.given[name]}, and the word beside it {word}"
-                raise UsageError(f"{self.name}: {says}", hint="say it once")
+                conflict = f"the argument {word} conflicts with --{place.names[0]} {self.given[name]}"
+                raise UsageError(f"{self.name}: {conflict}", hint="give either the argument or the option")
         if self._in_place_of_a_word:
             missing = [one for one in self.free[len(self.words) :] if one.value is None]
             options += [token for one in missing for token in (to_flag(one.names[0]), "?")]
         # What is left over is for Invoke to refuse, after an option that there is not.
         return [self.name, *options, *self._rest, *words]
+
+
+def with_task_first(tokens: Sequence[str], tasks: Collection, core: Sequence[Argument]) -> list[str]:
+    """Return *tokens* with the dotted name of the first task in front: ``--json ha status`` is ``ha.status --json``.
+
+    Tokens that name no task are returned unchanged.
+    """
+    names = tasks.task_names
+    for index, token in enumerate(tokens):
+        before = list(tokens[:index])
+        readings = [(SHORT_NAMES.get(token, token), before)]
+        for at, noun in enumerate(before):
+            if noun in tasks.collections:
+                readings.append((f"{noun}.{token}", before[:at] + before[at + 1 :]))
+        for name, options in readings:
+            if name in names and _are_options(options, TypedTask(name, tasks[name], core)):
+                return [name, *options, *tokens[index + 1 :]]
+    return list(tokens)
+
+
+def _are_options(tokens: Sequence[str], typed: TypedTask) -> bool:
+    """Check that *tokens* consist of options and their values, with no value missing at the end."""
+    for token in tokens:
+        if typed.waits is None and not token.startswith("-"):
+            return False
+        typed.take(token)
+    return typed.waits is None
 
 
 def typed_tasks(tokens: Sequence[str], tasks: Collection, core: Sequence[Argument], hosts: str = "") -> list[TypedTask]:
@@ -134,7 +168,7 @@ def typed_tasks(tokens: Sequence[str], tasks: Collection, core: Sequence[Argumen
     """
     names = tasks.task_names
     found = [TypedTask("", None, core)]
-    for token in tokens:
+    for token in with_task_first(tokens, tasks, core):
         last = found[-1]
         if last.waits is None and token in names and not last.needs_word:
             found.append(TypedTask(token, tasks[token], core))
@@ -150,36 +184,6 @@ def placed(tokens: Sequence[str], tasks: Collection, core: Sequence[Argument], h
     return [token for one in typed_tasks(tokens, tasks, core, hosts) for token in one.placed()]
 
 
-def prepare(program: Any, tasks: Collection) -> None:
-    """Put what *program* is about to parse so that Invoke takes it; or answer a shell that wants it completed.
-
-    To be called once the tasks are loaded, and before their part of the command line is read.
-    """
-    core = list(program.initial_context.args.values())
-    if program.args.complete.value:
-        from pvefleet.app.completion import answer
-
-        answer(program.core.remainder, tasks, core)
-        raise Exit
-    hosts = program.args[HOSTS].value if HOSTS in program.args else None
-    try:
-        program.core.unparsed[:] = placed(program.core.unparsed, tasks, core, hosts or "")
-    except PvefleetError as error:
-        report_error(error)
-        raise Exit(code=int(error.exit_code)) from error
-    program._make_parser = lambda: parser_for(program.argv, program.collection, program.initial_context)
-    program.print_task_help = lambda name: _print_task_help(program, name)
-
-
-def _print_task_help(program: Any, name: str) -> None:
-    """Print our help page for our tasks: Invoke's shows neither positional arguments nor the program's name."""
-    task = program.collection[name]
-    if isinstance(task, FleetTask):
-        show_task_help(task)
-    else:
-        Program.print_task_help(program, name)
-
-
 def parser_for(tokens: Sequence[str], tasks: Collection, core: ParserContext | None = None) -> Parser:
     """Return a parser that knows the tasks in *tokens* alone: Invoke's own copies the options of all, at each start."""
     typed = " ".join(tokens)
@@ -187,29 +191,3 @@ def parser_for(tokens: Sequence[str], tasks: Collection, core: ParserContext | N
         name: aliases for name, aliases in tasks.task_names.items() if any(one in typed for one in (name, *aliases))
     }
     return Parser([ParserContext(name, aliases, tasks[name].get_arguments()) for name, aliases in named.items()], core)
-
-
-def prepare_stock(module: str, tasks: Collection) -> None:
-    """Do so for stock ``fab`` or ``inv``, while it loads us: *module* has the program that its command runs."""
-    program = getattr(sys.modules.get(module), "program", None)
-    if not hasattr(program, "core"):
-        return
-    prepare(program, tasks)
-    if module == "fabric.main" and (group := _listed(program, tasks)) is not None:
-        show_list(tasks, group, PROGRAM)
-
-
-def _listed(program: Any, tasks: Collection) -> str | None:
-    """Return the group whose list is asked for, by its name alone or on a terminal by ``--list``; empty for all.
-
-    None where none is, or Invoke's own is wanted: whoever searches it in a pipe needs every task on a line.
-    """
-    words, asked = program.core.unparsed, program.args.list.value
-    if len(words) == 1 and words[0] not in tasks.task_names and words[0] in lists(tasks):
-        return str(words[0])
-    if not asked or program.args["list-format"].value != "flat" or program.args["list-depth"].value:
-        return None
-    from pvefleet.views.output import Output
-    from pvefleet.views.present import has_a_screen
-
-    return ("" if asked is True else str(asked)) if has_a_screen(Output.TABLES) else None

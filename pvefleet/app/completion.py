@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from invoke import Collection
 from invoke.parser.argument import Argument
 
-from pvefleet.app.command_line import HOSTS, TypedTask, typed_tasks
+from pvefleet.app.command_line import HELP, HOSTS, SHORT_NAMES, TypedTask, is_documented, typed_tasks
 from pvefleet.app.known_names import known_names
 from pvefleet.core.errors import PvefleetError
 from pvefleet.fleet.environment import Environment, current
@@ -47,6 +47,7 @@ def candidates(line: str, tasks: Collection, core: Sequence[Argument], environme
     _, *before, word = _words(line)
     if "--" in before:
         return []
+    before = before[1:] if before[:1] == [HELP] else before
     last = typed_tasks(before, tasks, core)[-1]
     flag, equals, value = word.partition("=")
     found: Iterable[str]
@@ -55,7 +56,10 @@ def candidates(line: str, tasks: Collection, core: Sequence[Argument], environme
     elif equals and flag in last.options:
         found = (f"{flag}={one}" for one in _values(last, last.options[flag], value, environment))
     elif word.startswith("-"):
-        found = last.options
+        hidden = [option for option in core if not is_documented(option)]
+        found = (name for name, option in last.options.items() if option not in hidden)
+    elif not last.name:
+        found = _command_words(before, word, tasks)
     else:
         place = last.next_place
         found = _values(last, place, word, environment) if place else ()
@@ -63,6 +67,13 @@ def candidates(line: str, tasks: Collection, core: Sequence[Argument], environme
         if not found and not last.needs_word:
             found = tasks.task_names
     return sorted(one for one in found if one.startswith(word))
+
+
+def _command_words(before: Sequence[str], word: str, tasks: Collection) -> Iterable[str]:
+    """Return the verbs after a noun, the full task names once *word* has a dot, and otherwise the first words."""
+    if noun := next((token for token in reversed(before) if token in tasks.collections), ""):
+        return list(tasks.collections[noun].task_names)
+    return tasks.task_names if "." in word else [*tasks.collections, *tasks.tasks, *SHORT_NAMES, HELP]
 
 
 def _words(line: str) -> list[str]:

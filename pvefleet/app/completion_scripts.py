@@ -8,14 +8,15 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pvefleet.core.errors import ExitCode, UsageError
+from pvefleet.core.program import with_program_name
 
-_BASH = r"""# for ~/.bashrc: source <(fab completion bash)
+_BASH = r"""# for ~/.bashrc: source <(pvefleet completion bash)
 _complete_pvefleet() {
     local line=${COMP_LINE:0:COMP_POINT} word one
     word=${line##*[[:space:]]}
     COMPREPLY=()
     while IFS= read -r one; do
-        # bash breaks words at @ and =, and a reply stands for the last piece alone
+        # bash splits words at @ and =, and a reply replaces only the last part
         [[ $one != "$word"* ]] || COMPREPLY+=("${one#"${word%"$2"}"}")
     done < <("${1/#\~/$HOME}" --complete -- "$line" 2>/dev/null)
     [[ ${COMPREPLY[0]} != *= ]] || compopt -o nospace
@@ -23,7 +24,7 @@ _complete_pvefleet() {
 complete -o default -F _complete_pvefleet fab inv pvefleet
 """
 
-_ZSH = r"""# for ~/.zshrc: source <(fab completion zsh)
+_ZSH = r"""# for ~/.zshrc: source <(pvefleet completion zsh)
 _complete_pvefleet() {
     local -a found
     found=("${(@f)$(${(Q)~words[1]} --complete -- "${(j: :)words[1,CURRENT-1]} $PREFIX" 2>/dev/null)}")
@@ -39,7 +40,7 @@ _complete_pvefleet() {
 compdef _complete_pvefleet fab inv pvefleet
 """
 
-_FISH = r"""# for ~/.config/fish/config.fish: fab completion fish | source
+_FISH = r"""# for ~/.config/fish/config.fish: pvefleet completion fish | source
 function __complete_pvefleet
     set -l words (commandline --cut-at-cursor --current-process --tokenize)
     set -l found ($words[1] --complete -- (commandline --cut-at-cursor --current-process) 2>/dev/null)
@@ -49,7 +50,7 @@ function __complete_pvefleet
         __fish_complete_path (commandline --current-token)
     end
 end
-# fish brings some for a fab of long ago, and loads them at the first use: have that behind us, to erase them
+# fish ships completions for Fabric 1 and loads them on first use: load them now, so that they can be erased
 complete --do-complete 'fab --list-format=' >/dev/null
 for program in fab inv pvefleet
     complete --erase $program
@@ -78,5 +79,6 @@ class CompletionReport:
 def completion_for(shell: str) -> CompletionReport:
     """Return what *shell* has to read."""
     if shell not in _SCRIPTS:
-        raise UsageError(f"there is no completion for {shell}", hint=f"there is for {', '.join(_SCRIPTS)}")
-    return CompletionReport(shell, tuple(_SCRIPTS[shell].splitlines()))
+        raise UsageError(f"unsupported shell {shell!r}", hint=f"supported shells: {', '.join(_SCRIPTS)}")
+    comment, *lines = _SCRIPTS[shell].splitlines()
+    return CompletionReport(shell, (with_program_name(comment), *lines))

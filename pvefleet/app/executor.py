@@ -26,6 +26,7 @@ from pvefleet.app.task import NODE_ARGUMENT, FleetTask, check_typed, report_erro
 from pvefleet.core.errors import ExitCode, PvefleetError, UsageError, worst_exit
 from pvefleet.core.inventory import MOST_SECONDS, NodeEntry
 from pvefleet.core.node import Node
+from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.environment import Environment, current
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.places import hosts_toml, typed_path
@@ -77,20 +78,18 @@ class FleetExecutor(Executor):
         """Return one call per task. A task that is not ours may run here, but never with ``-H``."""
         hosts = self.core[0].args.hosts.value
         if self.config.run.dry:
-            raise UsageError(
-                "--dry opens connections and then feeds empty output to the parsers", hint="use --plan of a change"
-            )
+            raise UsageError("--dry is not supported", hint="to preview a change, use --plan or --dry-run")
         command = self.core.remainder
         if command and not any(isinstance(call.task, FleetTask) and call.task.as_login for call in calls):
             typed = shlex.join(sys.argv[sys.argv.index("--") + 1 :]) if "--" in sys.argv else command
             task = f"-H {hosts} cluster.exec" if hosts else "cluster.exec NODE"
-            raise UsageError("a command for nodes needs its task", hint=f"fab {task} -- {typed}")
+            raise UsageError("a command after -- requires cluster.exec", hint=f"{PROGRAM} {task} -- {typed}")
         expanded = []
         for call in calls:
             check_typed({**call.kwargs, "hosts": hosts, "command": call.kwargs.get("command") or command})
             if not isinstance(call.task, FleetTask):
                 if hosts:
-                    raise UsageError(f"{call.task.name} is not one of pvefleet's tasks and cannot run on nodes")
+                    raise UsageError(f"{call.task.name} runs locally and does not accept -H")
                 expanded.append(call)
                 continue
             ours = call.clone(into=FleetCall)
@@ -99,17 +98,17 @@ class FleetExecutor(Executor):
             replay = next((name for name in ("replay", "offline") if call.kwargs.get(name)), "")
             if call.task.targets is Targets.NONE:
                 if hosts:
-                    raise UsageError(f"{task_path(call.task)} needs no node: leave -H out")
+                    raise UsageError(f"{task_path(call.task)} does not act on nodes", hint="omit -H")
                 ours.fleet = without_nodes(current())
             else:
                 words = call.kwargs[NODE_ARGUMENT] if call.task.names_node else ""
                 if "command" in call.kwargs and not (command or call.kwargs["command"]):
                     node, *typed = words.split(",")
-                    hint = f"fab {task_path(call.task)} {node or 'NODE'} -- {' '.join(typed) or 'COMMAND'}"
-                    raise UsageError("a command for nodes stands behind --", hint=hint)
+                    hint = f"{PROGRAM} {task_path(call.task)} {node or 'NODE'} -- {' '.join(typed) or 'COMMAND'}"
+                    raise UsageError("the command to run on the nodes must follow --", hint=hint)
                 if replay and (hosts or words):
-                    out = f"leave {'-H' if hosts else words} out"
-                    raise UsageError(f"--{replay} shows what was recorded, of the nodes named then", hint=out)
+                    message = f"cannot select nodes with --{replay}: the recording determines which nodes are shown"
+                    raise UsageError(message, hint=f"omit {'-H' if hosts else words}")
                 ours.fleet = from_files(current(), call.kwargs) or self._fleet(call.task, hosts, words)
             expanded.append(ours)
         return expanded
@@ -144,7 +143,7 @@ class FleetExecutor(Executor):
         if task.targets is not Targets.CLUSTERS:
             return self._of_cluster(every, task, hosts, words)
         if hosts:
-            raise UsageError(f"{task_path(task)} is about every cluster: leave -H out")
+            raise UsageError(f"{task_path(task)} always covers all clusters", hint="omit -H")
         return replace(
             every, clusters=tuple(self._of_cluster(every, task, f"@{one.name}", "") for one in inventory.clusters)
         )
@@ -163,12 +162,13 @@ class FleetExecutor(Executor):
         by_name = partial(select, guess=task.targets is Targets.ANY)
         cluster, chosen = choose(inventory, named, task.targets, usage(task), by_name)
         if words and hosts and set(by_name(inventory, hosts.split(","))) != set(chosen):
-            raise UsageError(f"{task_path(task)}: -H says {hosts}, and the words behind it {words}", hint="say it once")
+            message = f"{task_path(task)}: the node arguments {words} conflict with -H {hosts}"
+            raise UsageError(message, hint="give the nodes either as arguments or with -H")
         entries = tuple(self._override(entry) for entry in cluster.nodes)
         targets = tuple(next(entry for entry in entries if entry.name == one.name) for one in chosen)
         seconds = self.core[0].args["connect-timeout"].value
         if seconds and not 0 < seconds <= MOST_SECONDS:
-            raise UsageError(f"--connect-timeout takes seconds from 1 to {MOST_SECONDS}, not {seconds}")
+            raise UsageError(f"--connect-timeout must be between 1 and {MOST_SECONDS} seconds, not {seconds}")
         policy = replace(cluster.policy, connect_seconds=float(seconds)) if seconds else cluster.policy
         mine = replace(cluster, nodes=entries, policy=policy)
         clusters = tuple(mine if one.name == cluster.name else one for one in inventory.clusters)

@@ -8,6 +8,7 @@ from pvefleet.app.keep_expected_votes import KeptVotes
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import key_of
 from pvefleet.core.node_name import hint_at
+from pvefleet.core.program import PROGRAM
 from pvefleet.evidence.expected_votes import Expected, RestoreExpected
 from pvefleet.fleet.fleet import Fleet
 
@@ -21,10 +22,11 @@ def expected(
     """Return the procedure that is meant; *off* has ``NODE=HOW IT IS KNOWN`` for each node that is stated to be off."""
     if restore or votes == RESTORE:
         if off or hold or votes not in ("", RESTORE):
-            raise UsageError("--restore takes neither a number nor --off or --hold")
+            raise UsageError("--restore cannot be combined with a number of votes, --off or --hold")
         return RestoreExpected()
     if not votes.isdecimal() or not 1 <= int(votes) <= 255:
-        raise UsageError("cluster.expected takes a number of votes, or --restore", hint="fab cluster.expected 1 --plan")
+        hint = f"for example: {PROGRAM} cluster.expected 1 --plan"
+        raise UsageError("cluster.expected requires a number of votes from 1 to 255, or --restore", hint=hint)
     wanted = Expected(int(votes), stated_off(fleet, off))
     return KeptVotes(wanted) if hold else wanted
 
@@ -36,8 +38,9 @@ def stated_off(fleet: Fleet, off: Sequence[str]) -> tuple[tuple[str, str], ...]:
         typed, _, how = one.partition("=")
         node = key_of(typed, fleet.entries)
         if node not in names:
-            raise UsageError(f"--off {node}: hosts.toml lists no such node", hint=hint_at(node, names))
+            raise UsageError(f"--off {node}: no such node in hosts.toml", hint=hint_at(node, names))
         if not how.strip():
-            raise UsageError(f"--off {node} does not say how it is known", hint=f"--off {node}='its console is dark'")
+            hint = f"for example: --off {node}='power cable unplugged'"
+            raise UsageError(f"--off {node} must state how you know that the node is powered off", hint=hint)
         stated.append((node, how.strip()))
     return tuple(stated)

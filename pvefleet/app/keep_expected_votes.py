@@ -10,6 +10,7 @@ from pvefleet.app.change import ChangeOptions, change
 from pvefleet.cluster import departure
 from pvefleet.cluster import expected_votes as expected
 from pvefleet.core.errors import PvefleetError, Refused
+from pvefleet.core.program import PROGRAM
 from pvefleet.evidence.expected_votes import Expected
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fleet import Fleet
@@ -48,13 +49,13 @@ def _reports(fleet: Fleet, procedure: Expected, options: ChangeOptions, first: A
     names = expected.present(facts)
     since = {name: departure.died_at(facts, name) for name in expected.absent(facts)}
     left = among(fleet, replace(facts, nodes=tuple(node for node in facts.nodes if node.name in names)))
-    present_aside(f"{procedure.votes} expected votes are held on {', '.join(names)} until this is interrupted")
+    present_aside(f"holding expected votes at {procedure.votes} on {', '.join(names)}; press Ctrl-C to stop")
     tries = 0
     while True:
         fleet.environment.pause(_EVERY)
         facts = left.facts(Section.EVIDENCE)
         if back := [name for name in expected.present(facts) if name not in names]:
-            present_aside(f"{', '.join(back)} is back: the votes are held no longer")
+            present_aside(f"stopped holding expected votes: {', '.join(back)} rejoined the cluster")
             return
         if not expected.dropped(facts, votes=procedure.votes):
             tries = 0
@@ -62,7 +63,8 @@ def _reports(fleet: Fleet, procedure: Expected, options: ChangeOptions, first: A
         for name, when in since.items():
             away = departure.still_away(facts, lost=name, since=when or 0)
             if not away.met:
-                raise Refused(f"the votes are held no longer: {away.why}", hint="look at fab cluster.status first")
+                hint = f"check the cluster before you continue: {PROGRAM} cluster.status"
+                raise Refused(f"stopped holding expected votes: {away.why}", hint=hint)
         try:
             again = change(fleet, procedure, options)
         except PvefleetError:

@@ -12,6 +12,7 @@ from pvefleet.core.errors import NotUnderstood, UsageError
 from pvefleet.core.inventory import ClusterEntry, Endpoint, Inventory, NodeEntry
 from pvefleet.core.node import Node
 from pvefleet.core.node_name import node_name
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.peers import Contact, contacts
 from pvefleet.fleet.addresses import SSH_PORT
 from pvefleet.fleet.environment import Environment
@@ -27,7 +28,10 @@ _SECONDS = 5.0
 def node_inventory(environment: Environment) -> tuple[Inventory, str]:
     """Return the inventory, with the host keys that this node's cluster has; and what it calls this node."""
     if os.geteuid():
-        raise UsageError("the cluster and the keys to its nodes are root's", hint="run it as root, or by sudo")
+        raise UsageError(
+            "only root can read the cluster configuration and the SSH keys on a node",
+            hint="run the command as root or with sudo",
+        )
     here, file = LocalNode(node_name(environment.hostname())), hosts_toml_in_use(environment)
     inventory = load(file) if file else by_corosync(environment)
     me, known = _myself(inventory, here), contacts(here, environment.nonce())
@@ -61,7 +65,7 @@ def own_cluster(node: Node) -> ClusterEntry:
     try:
         conf = corosync_conf.read(said.text) if said.exit == 0 else None
     except ParseError as error:
-        hint = "corosync -t says what is wrong with it; this node's own view: pvefleet --alone cluster.status"
+        hint = f"check the file with corosync -t. To see this node's status only: {PROGRAM} --alone cluster.status"
         raise NotUnderstood(f"{_CONF}: {error}", hint=hint) from error
     cluster = conf.cluster_name or "" if conf else ""
     entries = {
@@ -80,7 +84,7 @@ def _myself(inventory: Inventory, here: Node) -> NodeEntry:
     if len(found) != 1:
         whose = f" of cluster {cluster}" if cluster else ""
         raise UsageError(
-            f"{inventory.path} has to list this node once, {here.name}{whose}",
-            hint="without that file a node goes by its corosync.conf",
+            f"{inventory.path} must list the local node, {here.name}{whose}, exactly once",
+            hint="correct the file, or remove it to use the node list in corosync.conf",
         )
     return found[0]

@@ -15,6 +15,7 @@ from pvefleet.app.task import FleetTask, task_path
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.core.node_name import node_name, same_host
+from pvefleet.core.program import NAME, PROGRAM
 from pvefleet.core.words import span
 from pvefleet.fleet.environment import Environment, current, with_node_state
 from pvefleet.fleet.fleet import Fleet
@@ -22,6 +23,9 @@ from pvefleet.fleet.places import typed_path
 
 if TYPE_CHECKING:
     from pvefleet.facts.recording import Asked
+
+_WORKSTATION_PROGRAM = "fab" if PROGRAM in ("fab", "inv", "invoke", "python3 -m invoke") else NAME
+"""The program that connects over SSH, for an operator who started the one that runs tasks locally."""
 
 ACTS_ALONE = frozenset(
     {
@@ -51,8 +55,8 @@ def context_on_node(context: Any, task: FleetTask, files: Mapping[str, Any], nod
     """
     if not context.config.get(LOCAL, False):
         raise UsageError(
-            f"{task.name} was started without pvefleet's executor, and would run on the wrong machine",
-            hint="start it with fab from the folder that holds fabric.yaml, or fab -r FOLDER",
+            f"cannot run {task.name}: Fabric did not load pvefleet's executor, so commands would run on the wrong host",
+            hint="start Fabric in the directory that contains fabric.yaml, or pass -r DIRECTORY",
         )
     environment = current()
     if kept := from_files(environment, files):
@@ -66,8 +70,8 @@ def of_a_node(environment: Environment, task: FleetTask) -> Environment:
     """Return *environment* with the folder in which a node keeps its state; raise UsageError where we stand on none."""
     if not environment.executable("pvecm"):
         raise UsageError(
-            "this runs on a Proxmox VE node, for that node's own view; this machine is none (it has no pvecm)",
-            hint=f"from here: fab {task_path(task)}",
+            f"{PROGRAM} runs tasks locally, but this host is not a Proxmox VE node (pvecm was not found)",
+            hint=f"to connect to the nodes over SSH: {_WORKSTATION_PROGRAM} {task_path(task)}",
         )
     return with_node_state(environment)
 
@@ -81,15 +85,16 @@ def this_node(environment: Environment, task: FleetTask, named: str = "") -> Fle
     environment = of_a_node(environment, task)
     path = task_path(task)
     if not task.local and path not in ACTS_ALONE:
-        raise UsageError(f"{path} needs SSH to the nodes", hint=f"from a workstation: fab -H NODE {path}")
+        hint = f"run it from a workstation: {_WORKSTATION_PROGRAM} -H NODE {path}"
+        raise UsageError(f"{path} requires SSH access to the nodes", hint=hint)
     from pvefleet.fleet.local import LocalNode
 
     name = node_name(environment.hostname())
     if any(not same_host(node.strip(), name) for node in named.split(",") if named):
-        hint = f"from a workstation: fab {path}"
-        raise UsageError(f"this looks at {name} alone, where it runs, and not at {named}", hint=hint)
+        hint = f"run it from a workstation: {_WORKSTATION_PROGRAM} {path}"
+        raise UsageError(f"cannot act on {named}: this command only uses the local node, {name}", hint=hint)
     if task.targets in (Targets.ONE, Targets.NAMED) and not named:
-        raise UsageError(f"{path} takes the node it is about", hint=f"for example: fab {path} {name}")
+        raise UsageError(f"{path} requires a node name", hint=f"for example: {PROGRAM} {path} {name}")
     node = LocalNode(name)
     if path in ACTS_ALONE:
         from pvefleet.app.acting_alone import acting_alone
@@ -105,14 +110,14 @@ def from_files(environment: Environment, options: Mapping[str, Any]) -> Fleet | 
     if not options.get("offline"):
         return replayed(environment, Path(options["replay"])) if options.get("replay") else None
     if other := next((name for name in ("replay", "record", "watch") if options.get(name)), ""):
-        raise UsageError("--offline shows one moment of the past", hint=f"leave --{other} out")
+        raise UsageError(f"--offline cannot be combined with --{other}", hint=f"omit --{other}")
     from pvefleet.facts import offline
     from pvefleet.views.present import present_aside
 
     path = typed_path(options["offline"])
     look, then, what = offline.load(path)
     age = environment.clock() - datetime.fromisoformat(look.taken_at).timestamp()
-    present_aside(f"no node is asked: this is the {what}, {span(max(0.0, age))} old")
+    present_aside(f"offline: showing the {what}, {span(max(0.0, age))} old; no node is contacted")
     return replace(_as_then(environment, then, path), offline=look)
 
 

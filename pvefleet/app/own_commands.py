@@ -16,12 +16,15 @@ from typing import Any
 
 from invoke import Collection
 from invoke.exceptions import ParseError
+from invoke.parser.context import ParserContext
 
 from pvefleet.app.scope import CLUSTER
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.fleet.fleet import Fleet
 
 _STANDARD_ERROR = 2
+_START = "import sys; del sys.argv[0]; from pvefleet.__main__ import main; main()"
+"""Starts a child with our own ``argv[0]``, so that its messages name the program as the operator typed it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,13 +42,15 @@ class OwnCommands:
         task, *_ = words or [""]
         if task not in self.tasks.task_names:
             near = get_close_matches(task, self.tasks.task_names, 1)
-            raise UsageError(f"there is no command {task!r}" + (f": did you mean {near[0]}?" if near else ""))
+            raise UsageError(f"unknown command {task!r}" + (f": did you mean {near[0]}?" if near else ""))
         try:
             read = parser_for(words, self.tasks).parse_argv(placed(_before_remainder(words), self.tasks, ()))
         except ParseError as error:
-            raise UsageError(f"{task}: {error}") from error
+            from pvefleet.app.parse_errors import explain
+
+            raise explain(error, words, self.tasks, ParserContext()) from error
         if len(read) != 1:
-            raise UsageError(f"{task}: one command a line")
+            raise UsageError(f"{task}: only one command per line is allowed")
         options: dict[str, Any] = read[0].as_kwargs
         return options
 
@@ -77,8 +82,9 @@ class OwnCommands:
         return {}
 
     def _argv(self, words: Sequence[str]) -> list[str]:
-        program = ("-IS", str(Path(sys.argv[0]).absolute())) if self.on_node else ("-P", "-m", "pvefleet")
-        return [sys.executable, *program, *self.options, *words]
+        if self.on_node:
+            return [sys.executable, "-IS", str(Path(sys.argv[0]).absolute()), *self.options, *words]
+        return [sys.executable, "-P", "-c", _START, sys.argv[0], *self.options, *words]
 
     def _variables(self, fleet: Fleet) -> dict[str, str]:
         """Return the environment in which it means the same cluster, by the same hosts.toml."""

@@ -26,7 +26,7 @@ _ACTIONS = ("status", "off")
 def power(fleet: Fleet, action: str, *, confirm: str, plan: bool) -> PowerReport:
     """Read the power of the one target, or cut it: *action* is ``status`` or ``off``."""
     if action not in _ACTIONS:
-        raise UsageError(f"node.power does {' or '.join(_ACTIONS)}, not {action!r}")
+        raise UsageError(f"invalid action {action!r}: node.power accepts {' or '.join(_ACTIONS)}")
     (entry,) = fleet.targets
     bmc = known_bmc(fleet, entry)
     if action == "status":
@@ -50,12 +50,12 @@ def _off(fleet: Fleet, entry: NodeEntry, bmc: Bmc, *, confirm: str, plan: bool) 
     present_plan(report, view_of)
     against = [one for one in report.findings if not one.acceptable]
     if against:
-        raise Refused(f"nothing was changed: {against[0].message}", hint=against[0].fix)
+        raise Refused(f"refused, no changes were made: {against[0].message}", hint=against[0].fix)
     environment = fleet.environment
-    typed_text(report.confirmation, f"cut the power of {entry.name}", confirm=confirm, environment=environment)
-    leave_note(fleet, facts, entry.name, f"cutting the power of {entry.pve_name} by its BMC")
+    typed_text(report.confirmation, f"power off {entry.name}", confirm=confirm, environment=environment)
+    leave_note(fleet, facts, entry.name, f"powering off {entry.pve_name} through its BMC")
     cut = power_off.power_off(bmc, clock=environment.monotonic, pause=environment.pause)
-    leave_note(fleet, facts, entry.name, f"cutting the power of {entry.pve_name}: {cut.outcome.value}")
+    leave_note(fleet, facts, entry.name, f"powering off {entry.pve_name}: {cut.outcome.value}")
     readings = (*report.readings, *cut.readings)
     return replace(report, outcome=cut.outcome, readings=readings, confirmation="", note=cut.note)
 
@@ -76,7 +76,7 @@ def _planned(
         member=viewers,
         guests=rules.guests_of(facts, entry),
         confirmation="" if already else rules.confirmation(entry, viewers, needed),
-        note="" if facts.seen else "no other node could be asked: whether it is a member is not known",
+        note="" if facts.seen else f"no node could be read, so it is unknown whether {entry.name} is a cluster member",
         findings=found,
     )
 

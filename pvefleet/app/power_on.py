@@ -34,10 +34,11 @@ _ACTIONS = ("status", "on", "off", "cycle")
 def power(fleet: Fleet, action: str, *, confirm: str, plan: bool, accept: Sequence[str] = ()) -> PowerReport:
     """Read or switch the power of the one target; *accept* is for those actions by which it comes back."""
     if action not in _ACTIONS:
-        raise UsageError(f"node.power does {listed(_ACTIONS)}, not {action!r}")
+        raise UsageError(f"invalid action {action!r}: the actions of node.power are {listed(_ACTIONS)}")
     if action in ("status", "off"):
         if accept:
-            raise UsageError("--accept goes with on and cycle", hint="what off asks for is typed: --plan shows it")
+            hint = "the action off requires a typed confirmation instead; --plan shows the text"
+            raise UsageError("--accept only applies to the actions on and cycle", hint=hint)
         return read_or_cut(fleet, action, confirm=confirm, plan=plan)
     (entry,) = fleet.targets
     first = read_or_cut(fleet, "status", confirm="", plan=False)
@@ -114,19 +115,19 @@ def _require(report: PowerReport) -> None:
     """Raise Refused where something stands in the way."""
     against = [one for one in report.findings if f"{one.code}:{one.subject}" in report.refusals]
     if against:
-        raise Refused(f"refused, nothing was changed: {against[0].message}", hint=against[0].fix)
+        raise Refused(f"refused, no changes were made: {against[0].message}", hint=against[0].fix)
 
 
 def _ask(fleet: Fleet, entry: NodeEntry, confirm: str) -> None:
-    typed_text(entry.name, f"switch {entry.name} on", confirm=confirm, environment=fleet.environment)
+    typed_text(entry.name, f"power on {entry.name}", confirm=confirm, environment=fleet.environment)
 
 
 def _switch_on(fleet: Fleet, entry: NodeEntry, found: _Judged) -> PowerReport:
     report, facts, environment = found.report, found.facts, fleet.environment
     stated = "".join(f"; accepted {one.code}:{one.subject}: {one.reason}" for one in report.accepted)
-    leave_note(fleet, facts, entry.name, f"switching {entry.pve_name} on by its BMC{stated}")
+    leave_note(fleet, facts, entry.name, f"powering on {entry.pve_name} through its BMC{stated}")
     bmc = known_bmc(fleet, entry)
     done = power_off.watched(bmc, bmc.on, Power.ON, clock=environment.monotonic, pause=environment.pause)
-    leave_note(fleet, facts, entry.name, f"switching {entry.pve_name} on: {done.outcome.value}")
+    leave_note(fleet, facts, entry.name, f"powering on {entry.pve_name}: {done.outcome.value}")
     readings = (*report.readings, *done.readings)
     return replace(report, outcome=done.outcome, readings=readings, confirmation="", note=done.note)

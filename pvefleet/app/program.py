@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
-from difflib import get_close_matches
+from functools import cache
 from typing import Any
 
 import invoke
 from invoke import Collection
-from invoke.exceptions import ParseError
+from invoke.exceptions import Exit, ParseError
 from invoke.parser.argument import Argument
 
-from pvefleet.app.command_line import HOSTS, prepare
-from pvefleet.app.task_list import lists, show_list
+from pvefleet.app.command_line import HOSTS
+from pvefleet.app.parser_hooks import prepare, show_overview
+from pvefleet.app.task import report_error
+from pvefleet.app.task_list import show_list
+from pvefleet.core.errors import ExitCode
 from pvefleet.core.program import NAME, PROGRAM
 from pvefleet.core.release import VERSION
 
@@ -23,15 +25,13 @@ EXECUTOR = "pvefleet.app.executor.FleetExecutor"
 LOCAL = "pvefleet_local"
 """Key of the settings by which tasks act on the node they are started on: tasks.py sets it for ``inv``."""
 
-_UNKNOWN = re.compile(r"No idea what '(.+)' is!")
-
 
 class Program(invoke.Program):
     """What ``pvefleet`` is everywhere. *tasks* is called once it is needed."""
 
     def __init__(self, tasks: Callable[[], Collection], versions: str, settings: type[invoke.Config]) -> None:
         super().__init__(versions, name=NAME, binary=NAME, binary_names=[NAME], config_class=settings)
-        self._tasks = tasks
+        self._tasks = cache(tasks)
 
     def task_args(self) -> list[Argument]:
         """Return no options for finding tasks."""
@@ -39,7 +39,15 @@ class Program(invoke.Program):
 
     def parse_core_args(self) -> None:
         """Read our own options. Our completion knows more than Invoke's: its option is our task."""
-        super().parse_core_args()
+        try:
+            super().parse_core_args()
+        except (ParseError, ValueError) as error:
+            from pvefleet.app.parse_errors import explain
+
+            report_error(explain(error, self.argv[1:], Collection(), self.initial_context))
+            raise Exit(code=int(ExitCode.BUG)) from error
+        if self.core.unparsed == ["version"]:
+            self.args.version.value = True
         asked = self.args["print-completion-script"]
         if asked.value:
             self.core.unparsed[:] = ["completion", asked.value]
@@ -50,21 +58,9 @@ class Program(invoke.Program):
         self.collection = self._tasks()
         prepare(self, self.collection)
 
-    def parse_tasks(self) -> None:
-        """Read what is to be run. A group alone lists its tasks; what does not exist is answered with what does."""
-        try:
-            super().parse_tasks()
-        except ParseError as error:
-            unknown = _UNKNOWN.fullmatch(str(error))
-            if unknown is None:
-                raise
-            groups = lists(self.collection)
-            if unknown[1] in groups:
-                show_list(self.collection, unknown[1], PROGRAM)
-            context = error.context or self.initial_context
-            known = [*context.flags, *self.core[0].flags, *self.collection.task_names, *groups]
-            near = get_close_matches(unknown[1], known, 1)
-            raise ParseError(f"{error}{f' Did you mean {near[0]}?' if near else ''}", error.context) from None
+    def print_help(self) -> None:
+        """Print our main help page in place of Invoke's list of options."""
+        show_overview(self, self._tasks())
 
     def parse_cleanup(self) -> None:
         """Show the lists that are asked for; those of another format or depth are Invoke's."""
@@ -72,6 +68,8 @@ class Program(invoke.Program):
         if asked and self.args["list-format"].value == "flat" and not self.args["list-depth"].value:
             show_list(self.collection, "" if asked is True else asked, PROGRAM)
         super().parse_cleanup()
+        if not self.tasks and not self.core.remainder:
+            self.print_help()
 
 
 class NodeSettings(invoke.Config):
@@ -99,8 +97,8 @@ class NodeProgram(Program):
         """Return the options, with those of ``fab`` that say how nodes are reached."""
         return [
             *super().core_args(),
-            Argument(names=(HOSTS, "hosts"), help="The nodes that a task is about."),
-            Argument(names=("i", "identity"), kind=list, help="The private key; default: root's own."),
-            Argument(names=("t", "connect-timeout"), kind=int, help="Seconds that reaching a node may take."),
-            Argument(names=("alone",), kind=bool, default=False, help="Ask no other node: this one's own view."),
+            Argument(names=(HOSTS, "hosts"), help="The nodes to act on."),
+            Argument(names=("i", "identity"), kind=list, help="The SSH private key; default: root's key."),
+            Argument(names=("t", "connect-timeout"), kind=int, help="The SSH connection timeout in seconds."),
+            Argument(names=("alone",), kind=bool, default=False, help="Do not contact other nodes."),
         ]

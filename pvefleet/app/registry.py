@@ -41,6 +41,7 @@ VIEWS = {
     "ReplicationLogReport": "pvefleet.replication.view:print_logs",
     "ScheduleReport": "pvefleet.replication.view:print_schedule",
     "EmergencyReport": "pvefleet.status.help_view:print_emergency",
+    "OverviewReport": "pvefleet.status.help_view:print_overview",
     "TaskHelpReport": "pvefleet.status.help_view:print_task_help",
     "TaskListReport": "pvefleet.status.help_view:print_task_list",
     "CompletionReport": "pvefleet.status.help_view:print_completion",
@@ -146,7 +147,8 @@ def procedure_class(name: str) -> type[Any]:
     """Return the class of the procedure called *name*; raise Refused where this version has none."""
     if name not in PROCEDURES:
         raise Refused(
-            f"this version of pvefleet has no procedure {name}", hint="go on with the version that started the run"
+            f"this version of pvefleet does not know the procedure {name}",
+            hint="use the version of pvefleet that started the run",
         )
     found: type[Any] = _object(PROCEDURES[name])
     return found

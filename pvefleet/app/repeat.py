@@ -28,7 +28,7 @@ def watch(report: Callable[[], Any], seconds: str, fleet: Fleet, *, output: Outp
     except ValueError:
         pause = 0.0
     if not 1 <= pause <= 3600:
-        raise UsageError(f"--watch takes seconds from 1 to 3600, not {seconds!r}")
+        raise UsageError(f"--watch must be between 1 and 3600 seconds, not {seconds!r}")
     in_place = has_a_screen(output)
     code: IntEnum = ExitCode.INTERRUPTED
     before = None

@@ -9,6 +9,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, TypeAlias
 
 from pvefleet.core.errors import UsageError
+from pvefleet.core.program import PROGRAM
 
 if TYPE_CHECKING:  # every --list comes here for Targets, and needs no inventory
     from pvefleet.core.inventory import ClusterEntry, Inventory, NodeEntry
@@ -48,19 +49,21 @@ def choose(
     task, _, words = task.partition(" ")
     if hosts is None or not hosts.strip():
         if hosts is not None or targets is not Targets.ANY:
-            count = "exactly one node" if targets is Targets.ONE else "the nodes it is about"
+            count = "exactly one node" if targets is Targets.ONE else "at least one node"
             example = _NODE.sub(inventory.nodes[0].name, words) if inventory.nodes else words
-            raise UsageError(f"{task} takes {count}, as words or by -H", hint=f"for example: fab {task} {example}")
+            hint = f"for example: {PROGRAM} {task} {example}"
+            raise UsageError(f"{task} requires {count}, as an argument or with -H", hint=hint)
         cluster = _default(inventory)
         return cluster, cluster.nodes
     chosen = select(inventory, hosts.split(","))
     names = sorted({entry.cluster for entry in chosen})
     if len(names) != 1:
         raise UsageError(
-            f"these are nodes of {len(names)} clusters: {', '.join(names)}", hint="one command, one cluster"
+            f"the selected nodes belong to {len(names)} clusters: {', '.join(names)}",
+            hint="run the command once for each cluster",
         )
     if targets is Targets.ONE and len(chosen) != 1:
-        raise UsageError(f"{task} takes exactly one node, not {len(chosen)}: {', '.join(e.name for e in chosen)}")
+        raise UsageError(f"{task} requires exactly one node, not {len(chosen)}: {', '.join(e.name for e in chosen)}")
     return next(cluster for cluster in inventory.clusters if cluster.name == names[0]), chosen
 
 
@@ -88,7 +91,7 @@ def with_default(inventory: Inventory, name: str) -> Inventory:
     """Return hosts.toml with the cluster called *name* as the default one; as it is, without a name."""
     names = [one.name for one in inventory.clusters]
     if name and name not in names:
-        raise UsageError(f"{CLUSTER}={name}: there is no such cluster", hint=f"there are: {', '.join(names)}")
+        raise UsageError(f"{CLUSTER}={name}: no such cluster in hosts.toml", hint=f"known clusters: {', '.join(names)}")
     clusters = tuple(replace(one, default=one.name == name) for one in inventory.clusters)
     return replace(inventory, clusters=clusters) if name else inventory
 
@@ -101,5 +104,5 @@ def _default(inventory: Inventory) -> ClusterEntry:
             return cluster
     raise UsageError(
         f"{inventory.path.name} lists {len(inventory.clusters)} clusters and none is marked default = true",
-        hint="name one: fab -H @" + " or @".join(cluster.name for cluster in inventory.clusters),
+        hint="select a cluster with -H @" + " or -H @".join(cluster.name for cluster in inventory.clusters),
     )

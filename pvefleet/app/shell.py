@@ -23,21 +23,23 @@ def open_shell(fleet: Fleet, node: str) -> NoReturn:
     """Become an ``ssh`` that opens a shell on the one target, or runs there what stands after ``--``."""
     inventory = fleet.inventory
     if inventory is None:
-        raise UsageError(f"on a node itself, type: ssh root@{_address(fleet.nodes[0], node)}")
+        hint = f"use ssh directly: ssh root@{_address(fleet.nodes[0], node)}"
+        raise UsageError("node.ssh is not available when only the local node is used", hint=hint)
     from pvefleet.fleet.ssh.openssh import ssh_argv
 
     (entry,) = fleet.targets
     with fleet.waits.answers([entry.name]):
         way = _way(fleet, inventory, entry)
     through = "".join(f" via {stop.name}" for stop in reversed(way[:-1]))
-    present_aside(f"{entry.name} is reached at {way[-1].endpoint}{through}")
+    present_aside(f"connecting to {entry.name} at {way[-1].endpoint}{through}")
     given_away()
     # Python ignores it, and ssh would as well.
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     try:
         os.execvp("ssh", ssh_argv(way, inventory.known_hosts, fleet.remainder))
     except OSError as error:
-        raise UsageError(f"ssh cannot be started: {error.strerror}", hint="apt-get install openssh-client") from error
+        hint = "install the OpenSSH client: apt-get install openssh-client"
+        raise UsageError(f"cannot start ssh: {error.strerror}", hint=hint) from error
 
 
 def _way(fleet: Fleet, inventory: Inventory, entry: NodeEntry) -> tuple[Stop, ...]:

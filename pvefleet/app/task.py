@@ -18,6 +18,7 @@ from invoke.tasks import Task
 from pvefleet.app.hangup import hangup_interrupts
 from pvefleet.app.scope import Targets
 from pvefleet.core.errors import ExitCode, PvefleetError, Undelivered, UsageError
+from pvefleet.core.program import PROGRAM
 from pvefleet.views.ending import task_begins
 from pvefleet.views.output import Output
 
@@ -29,7 +30,9 @@ _ALONE = "fabfile"
 """The module whose tasks belong to no collection."""
 
 NODE_ARGUMENT = "node"
-"""The argument by which a task takes its targets: ``fab cluster.join pve04 pve05``."""
+"""The argument by which a task takes its targets: ``cluster.join pve04 pve05``."""
+
+ACCEPT_HELP = "Accept the risk that a finding reports: CODE[:SUBJECT]=REASON. Repeatable."
 
 
 class FleetTask(Task[Any]):
@@ -110,7 +113,7 @@ class FleetTask(Task[Any]):
         self.pages = pages
         self.json_alone = json_alone
         self.follows = follows or changes
-        self.also = also or {}
+        self.also = {"plan": "dry-run", **(also or {})}
 
     def get_arguments(self, ignore_unknown_help: bool | None = None) -> list[Argument]:
         """Return the body's arguments and the common flags."""
@@ -121,40 +124,44 @@ class FleetTask(Task[Any]):
         if self.names_node:
             arguments = [one for one in arguments if one.name != NODE_ARGUMENT]
             arguments.insert(self.places.index(NODE_ARGUMENT), self._node_argument())
-        for one in arguments:
-            one.names += (self.also[one.names[0]],) if one.names[0] in self.also else ()
         if self.reads:
-            arguments.append(Argument(names=("record",), help="Keep what the nodes said in this new folder."))
-            arguments.append(Argument(names=("replay",), help="Read a recording instead of the nodes."))
-            arguments.append(Argument(names=("offline",), help="Read a black box or a backup instead of the nodes."))
-            arguments.append(Argument(names=("watch",), help="Show it anew every so many seconds, until interrupted."))
-        if self.changes:
-            asks = ("plan", "Print the plan and end: 0 it would run, 3 not.")
-            if self.asks_to_apply:
-                asks = ("apply", "Do it; without this the plan is printed.")
             arguments += [
-                Argument(names=(asks[0],), kind=bool, default=False, help=asks[1]),
-                Argument(names=("yes",), kind=bool, default=False, help="Answer a plain question with yes."),
-                Argument(names=("confirm",), help="The text that the plan asks for."),
-                Argument(names=("accept",), kind=list, help="Take a risk by name: CODE[:SUBJECT]=REASON. Repeatable."),
+                Argument(names=("record",), help="Save the nodes' output in this new directory."),
+                Argument(names=("replay",), help="Read a directory saved with --record instead of the nodes."),
+                Argument(names=("offline",), help="Read a black box or a backup instead of the nodes."),
+                Argument(names=("watch",), help="Refresh at this interval in seconds, until interrupted."),
+            ]
+        if self.changes:
+            if self.asks_to_apply:
+                arguments.append(_flag("apply", "Make the change. Without this option only the plan is shown."))
+            arguments += [
+                _flag("plan", "Show the plan and exit: 0 if it can run, 3 if it is refused."),
+                _flag("yes", "Answer yes to a y/N question."),
+                Argument(names=("confirm",), help="The confirmation text that the plan asks for."),
+                Argument(names=("accept",), kind=list, help=ACCEPT_HELP),
             ]
         if self.pages:
-            arguments.append(Argument(names=("html",), kind=bool, default=False, help="Print one self-contained page."))
-        lines = "JSON lines, the report last," if self.follows else "one JSON document"
-        arguments.append(Argument(names=("json",), kind=bool, default=False, help=f"Print {lines} instead of tables."))
-        arguments.append(Argument(names=("wide",), kind=bool, default=False, help="Show every column."))
-        arguments.append(Argument(names=("output", "o"), help=f"In which form: {_either(self.outputs)}."))
+            arguments.append(_flag("html", "Print a self-contained HTML page."))
+        lines = "JSON lines, ending with the report," if self.follows else "one JSON document"
+        arguments += [
+            _flag("json", f"Print {lines} instead of tables."),
+            _flag("wide", "Show all table columns."),
+            Argument(names=("output", "o"), help=f"Output format: {_either(self.outputs)}."),
+        ]
+        for argument in arguments:
+            argument.names += (self.also[argument.names[0]],) if argument.names[0] in self.also else ()
         return arguments
 
     def _node_argument(self) -> Argument:
-        text = "Its nodes: as words behind the task, or by -H before it."
+        text = "The nodes to act on; also given as arguments or with -H."
         return Argument(names=(NODE_ARGUMENT,), default="", help=text, positional=True)
 
     def check(self, typed: Mapping[str, Any]) -> None:
         """Refuse a command line that lacks an option without a default: Invoke demands words alone."""
         for name in self._needed:
             if typed[name] is None:
-                raise UsageError(f"{task_path(self)} needs --{name}", hint=f"fab {task_path(self)} --help")
+                hint = f"to list the options: {PROGRAM} {task_path(self)} --help"
+                raise UsageError(f"{task_path(self)} requires --{name}", hint=hint)
 
     @property
     def outputs(self) -> tuple[Output, ...]:
@@ -171,7 +178,7 @@ class FleetTask(Task[Any]):
             return flags[0] if flags else Output.TABLES
         if word in self.outputs:
             return Output(word)
-        report_error(UsageError(f"-o takes {_either(self.outputs)} here, not {word!r}"))
+        report_error(UsageError(f"invalid output format {word!r}: -o accepts {_either(self.outputs)}"))
         raise Exit(code=int(ExitCode.USAGE))
 
     def __call__(self, *args: Any, **kwargs: Any) -> IntEnum:
@@ -193,7 +200,7 @@ class FleetTask(Task[Any]):
             context.fleet = replace(context.fleet, record=Path(record))
         context.as_json = output is Output.JSON
         if self.asks_to_apply:
-            kwargs["plan"] = not kwargs.pop("apply", False)
+            kwargs["plan"] = not kwargs.pop("apply", False) or kwargs.get("plan", False)
         options = (
             {name: kwargs.pop(name, None) for name in ("plan", "yes", "confirm", "accept")} if self.changes else None
         )
@@ -252,6 +259,10 @@ def usage(task: FleetTask) -> str:
     return " ".join(words)
 
 
+def _flag(name: str, text: str) -> Argument:
+    return Argument(names=(name,), kind=bool, default=False, help=text)
+
+
 def _either(words: Sequence[str]) -> str:
     return f"{', '.join(words[:-1])} or {words[-1]}"
 
@@ -289,7 +300,7 @@ def run(
     """
     try:
         if seconds is not None and output is Output.HTML:
-            raise UsageError("a page shows one moment", hint="leave --watch out")
+            raise UsageError("--html cannot be combined with --watch", hint="omit one of the two options")
         if seconds is not None:
             from pvefleet.app.repeat import watch
 
@@ -334,11 +345,11 @@ def _deliver(report: Any, fleet: Any, *, output: Output, lines: bool) -> IntEnum
             raise
         # A change is over by now: neither a traceback nor "interrupted" may look as if it was not.
         interrupted = isinstance(error, KeyboardInterrupt)
-        why = f"the result was not shown: {'interrupted' if interrupted else f'this is a bug: {error!r}'}"
+        why = f"cannot show the result: {'interrupted' if interrupted else f'internal error: {error!r}'}"
     else:
         return code
     name = getattr(report, "id", "")
-    report_error(Undelivered(why, hint=f"fab run.show {name} tells what became of it" if name else ""))
+    report_error(Undelivered(why, hint=f"show the outcome of the run: {PROGRAM} run.show {name}" if name else ""))
     return Undelivered.exit_code if code in _PASSES else code
 
 
@@ -352,12 +363,12 @@ def check_typed(arguments: Mapping[str, Any]) -> None:
             if not isinstance(text, str):
                 continue
             if name != "command" and len(text) > _MOST_DIGITS and re.search(rf"\d{{{_MOST_DIGITS}}}", text):
-                raise UsageError(f"--{name} has a number of more than {_MOST_DIGITS} digits")
+                raise UsageError(f"--{name} contains a number with more than {_MOST_DIGITS} digits")
             try:
                 text.encode()
             except UnicodeEncodeError as error:
                 shown = os.fsencode(text).decode(errors="backslashreplace")
-                raise UsageError(f"an argument is not UTF-8 text: {shown}", hint="nothing was sent") from error
+                raise UsageError(f"an argument is not valid UTF-8: {shown}", hint="no command was run") from error
 
 
 def report_error(error: PvefleetError) -> None:

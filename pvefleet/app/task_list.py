@@ -5,11 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from difflib import get_close_matches
 from inspect import getdoc
-from typing import NoReturn
+from typing import Any, NoReturn
 
 from invoke import Collection
 from invoke.exceptions import Exit
-from invoke.parser.context import ParserContext
+from invoke.parser.argument import Argument
+from invoke.parser.context import ParserContext, to_flag
+from invoke.tasks import Task
 from invoke.util import helpline
 
 from pvefleet.app.task import FleetTask, report_error, usage
@@ -74,40 +76,45 @@ def task_list(every: Collection, name: str = "") -> TaskListReport:
     found = lists(every)
     if name not in found:
         near = get_close_matches(name, found, 1)
-        raise UsageError(f"there is no group {name}", hint=f"did you mean {near[0]}?" if near else "")
+        raise UsageError(f"unknown command group {name!r}", hint=f"did you mean {near[0]}?" if near else "")
     beside = SUBJECTS.get(name, {}).items()
     return TaskListReport(tuple(found[name].items()), tuple((one, tasks.replace(" ", ", ")) for one, tasks in beside))
 
 
 def show_list(every: Collection, name: str, program: str) -> NoReturn:
     """Print what is in the group or the subject called so, or the groups where *name* is empty, and end."""
-    from pvefleet.app.registry import view_of
-    from pvefleet.views.present import present
-
     try:
-        present(replace(task_list(every, name), program=program), view_of)
+        show(replace(task_list(every, name), program=program))
     except UsageError as error:
         report_error(error)
         raise Exit(code=int(error.exit_code)) from error
     raise Exit
 
 
-def task_help(task: FleetTask) -> TaskHelpReport:
+def task_help(task: Task[Any], context: ParserContext) -> TaskHelpReport:
     """Return the help of *task*, with the name that the program was started with in its commands."""
-    options = ParserContext(args=task.get_arguments()).help_tuples()
+    places = [str(argument.name).upper() for argument in context.positional_args]
     return TaskHelpReport(
-        usage(task),
+        usage(task) if isinstance(task, FleetTask) else " ".join([str(context.name), *places]),
         tuple(with_program_name(getdoc(task) or "").splitlines()),
-        tuple((flag, with_program_name(text or "")) for flag, text in options),
+        tuple((_synopsis(option), with_program_name(option.help or "")) for option in context.args.values()),
     )
 
 
-def show_task_help(task: FleetTask) -> None:
-    """Print the usage, the description and the options of *task*."""
+def _synopsis(option: Argument) -> str:
+    """Return how an option is typed: ``-o, --output VALUE``."""
+    if option.kind is bool and option.default is True:
+        return f"--[no-]{option.names[0]}"
+    flags = ", ".join(to_flag(name) for name in sorted(option.names, key=lambda name: len(name) > 1))
+    return f"{flags} VALUE" if option.takes_value else flags
+
+
+def show(page: object) -> None:
+    """Print a help page."""
     from pvefleet.app.registry import view_of
     from pvefleet.views.present import present
 
-    present(task_help(task), view_of)
+    present(page, view_of)
 
 
 def lists(every: Collection) -> dict[str, dict[str, str]]:

@@ -22,6 +22,22 @@ class ExitCode(IntEnum):
     INTERRUPTED = 130
 
 
+EXIT_CODE_MEANINGS = {
+    ExitCode.OK: "done, or healthy",
+    ExitCode.BUG: "invalid command line, or a bug",
+    ExitCode.USAGE: "invalid argument or hosts.toml",
+    ExitCode.REFUSED: "refused; no changes were made",
+    ExitCode.WARNING: "warnings",
+    ExitCode.CRITICAL: "critical findings",
+    ExitCode.NO_NODE_READ: "no node reachable",
+    ExitCode.NOT_UNDERSTOOD: "unparsable output",
+    ExitCode.STOPPED_MIDWAY: "stopped midway; can be resumed",
+    ExitCode.NEEDS_HANDS: "manual intervention required",
+    ExitCode.OUTCOME_UNKNOWN: "outcome unknown",
+    ExitCode.INTERRUPTED: "interrupted",
+}
+"""The meaning of each exit code, for the help page."""
+
 _PRECEDENCE = (
     ExitCode.BUG,
     ExitCode.OUTCOME_UNKNOWN,

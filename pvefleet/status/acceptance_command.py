@@ -28,8 +28,8 @@ def run_suite(names: Sequence[str]) -> tuple[SuiteTest, ...]:
     """Return what became of each test on each of the nodes called *names*."""
     if not importlib.util.find_spec("testinfra"):
         raise UsageError(
-            "the acceptance suite needs pytest-testinfra, which is not installed",
-            hint="it comes with the extra [acceptance]: pip install 'pvefleet[acceptance]'",
+            "the acceptance suite requires pytest-testinfra, which is not installed",
+            hint="install it with pipx inject pvefleet pytest-testinfra, or with pip install pytest-testinfra",
         )
     root, environment = project_root(), current()
     # It runs in our tree, where `import parsers` finds ours, and no settings of a project that we are installed in.
@@ -45,8 +45,8 @@ def run_suite(names: Sequence[str]) -> tuple[SuiteTest, ...]:
         )
         if done.returncode not in _RAN:
             said = (done.stderr or done.stdout).strip().splitlines()
-            why = said[-1] if said else f"pytest exited {done.returncode}"
-            raise UsageError(f"the acceptance suite did not run: {why}")
+            why = said[-1] if said else f"pytest exited with code {done.returncode}"
+            raise UsageError(f"cannot run the acceptance suite: {why}")
         return tuple(_tests(ElementTree.parse(results).getroot()))
 
 

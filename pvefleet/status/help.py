@@ -7,6 +7,7 @@ from difflib import get_close_matches
 
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.core.finding import Severity
+from pvefleet.core.program import PROGRAM
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.findings.kind import Kind
 
@@ -19,18 +20,21 @@ class EmergencyCommand:
     purpose: str
 
 
-_FOR_AN_EMERGENCY = (
-    EmergencyCommand("fab cluster.status", "who has quorum, what is down, what to do"),
-    EmergencyCommand("fab runbook.list", "which runbook fits what is wrong now"),
-    EmergencyCommand("fab cluster.check", "everything that can be wrong"),
-    EmergencyCommand("fab cluster.logs --since 15m", "the journals of all nodes in one stream"),
-    EmergencyCommand("fab node.evidence pve02", "is that node proven to be down?"),
-    EmergencyCommand("fab guest.failover pve02", "its guests run on elsewhere"),
-    EmergencyCommand("fab cluster.expected 1", "quorum for those who are left"),
-    EmergencyCommand("fab snapshot.unlock 100", "take off a lock that a task has left"),
-    EmergencyCommand("fab cluster.restart-corosync", "corosync, one node after another"),
-    EmergencyCommand("fab run.list", "changes that were begun and are not over"),
-    EmergencyCommand("fab explain NOD-E-0001", "what a finding means"),
+_FOR_AN_EMERGENCY = tuple(
+    EmergencyCommand(f"{PROGRAM} {command}", purpose)
+    for command, purpose in (
+        ("cluster.status", "show quorum, node states and next steps"),
+        ("runbook.list", "find the runbook for the current fault"),
+        ("cluster.check", "run all health checks"),
+        ("cluster.logs --since 15m", "show the merged journals of all nodes"),
+        ("node.evidence pve02", "check whether a node is confirmed down"),
+        ("guest.failover pve02", "start a failed node's guests elsewhere"),
+        ("cluster.expected 1", "lower expected votes to regain quorum"),
+        ("snapshot.unlock 100", "remove a stale lock from a guest"),
+        ("cluster.restart-corosync", "restart corosync, one node at a time"),
+        ("run.list", "list runs, including interrupted runs"),
+        ("explain NOD-E-0001", "explain a finding code"),
+    )
 )
 
 
@@ -58,6 +62,7 @@ class ExplainedKind:
         acceptable: may an operator take the risk by name (``--accept``)?
         meaning: what it means for the cluster.
         fix: what to do; SUBJECT stands for what a finding is about, other words in capitals for what it names.
+        commands: the command lines that *fix* contains, in order.
     """
 
     code: str
@@ -66,6 +71,7 @@ class ExplainedKind:
     acceptable: bool
     meaning: str
     fix: str
+    commands: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,9 +97,12 @@ def explained(code: str) -> ExplainReport:
     kinds = [kind for kind in CATALOGUE if asked and kind.startswith(asked)]
     if not kinds:
         near = get_close_matches(asked, CATALOGUE, 1)
-        raise UsageError(f"there is no finding {code}", hint=f"did you mean {near[0]}?" if near else "fab explain QUO")
+        hint = f"did you mean {near[0]}?" if near else f"a prefix lists all matching codes: {PROGRAM} explain QUO"
+        raise UsageError(f"unknown finding code {code!r}", hint=hint)
     return ExplainReport(tuple(map(_explained, kinds)))
 
 
 def _explained(kind: Kind) -> ExplainedKind:
-    return ExplainedKind(kind.code, kind.name, kind.severity, kind.acceptable, kind.meaning, kind.usual_fix)
+    return ExplainedKind(
+        kind.code, kind.name, kind.severity, kind.acceptable, kind.meaning, kind.usual_fix, kind.usual_commands
+    )

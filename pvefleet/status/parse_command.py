@@ -9,6 +9,7 @@ from typing import Any, ClassVar
 import parsers
 from parsers.errors import ParseError
 from pvefleet.core.errors import ExitCode, NotUnderstood, UsageError
+from pvefleet.core.program import PROGRAM
 from pvefleet.views.prompt import read_piped
 
 MAX_INPUT = 20_000_000
@@ -28,11 +29,11 @@ def parsed(name: str) -> Parsed:
     """Return what the parser of that name reads in the standard input."""
     if name not in parsers.names():
         near = get_close_matches(name, parsers.names(), 1)
-        hint = f"did you mean {near[0]}?" if near else f"there are: {', '.join(parsers.names())}"
-        raise UsageError(f"there is no parser {name}", hint=hint)
+        hint = f"did you mean {near[0]}?" if near else f"available parsers: {', '.join(parsers.names())}"
+        raise UsageError(f"unknown parser {name!r}", hint=hint)
     text = read_piped(MAX_INPUT)
     if text is None:
-        raise UsageError("the text comes by standard input", hint=f"fab parse {name} <FILE")
+        raise UsageError("parse reads its text from standard input", hint=f"for example: {PROGRAM} parse {name} <FILE")
     try:
         return Parsed(parsers.get(name).parse(text, quiet=True))
     except ParseError as error:

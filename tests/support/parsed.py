@@ -17,6 +17,7 @@ def parse(words: Sequence[str]) -> None:
     own = SshProgram(lambda: ns).initial_context
     core = Parser(initial=own, ignore_unknown=True).parse_argv(list(words))
     hosts = core[0].args.hosts.value or ""
-    tasks = parser_for(words, ns).parse_argv(placed(core.unparsed, ns, list(own.args.values()), hosts))
+    tokens = placed(core.unparsed, ns, list(own.args.values()), hosts)
+    tasks = parser_for(tokens, ns).parse_argv(tokens)
     if len(tasks) != 1:
         raise ParseError(f"{len(tasks)} tasks")

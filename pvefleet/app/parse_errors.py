@@ -1,0 +1,64 @@
+"""Rewrites the errors of Invoke's parser, which has no error types, as messages with a hint."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from difflib import get_close_matches
+
+from invoke import Collection
+from invoke.exceptions import ParseError
+from invoke.parser.context import ParserContext, to_flag
+
+from pvefleet.app.command_line import HELP, SHORT_NAMES, is_documented
+from pvefleet.app.task import FleetTask, usage
+from pvefleet.app.task_list import lists
+from pvefleet.core.errors import UsageError
+from pvefleet.core.program import PROGRAM
+
+_UNKNOWN = re.compile(r"No idea what '(.*)' is!", re.DOTALL)
+_MISSING_VALUE = re.compile(r"Flag <Argument: ([\w-]+).*> needed value and was not given one!")
+_LIST_COMMANDS = f"to list the commands: {PROGRAM} {HELP}"
+
+
+def explain(error: ParseError | ValueError, words: Sequence[str], tasks: Collection, core: ParserContext) -> UsageError:
+    """Return the message for an *error* that Invoke raised while it parsed *words*."""
+    if isinstance(error, ValueError):  # Invoke converts the value of a numeric option with int().
+        return UsageError(f"an option requires a whole number, not {str(error).rpartition(': ')[2]}")
+    context = error.context or core
+    name = context.name
+    show_help = f"to list the arguments and options: {PROGRAM} {HELP} {name}" if name else _LIST_COMMANDS
+    if unknown := _UNKNOWN.fullmatch(str(error)):
+        word = unknown[1]
+        if word.startswith("-"):
+            flags = [flag for flag, option in core.flags.items() if is_documented(option)]
+            flags += [to_flag(alias) for option in context.args.values() for alias in option.names if name]
+            near = get_close_matches(word, flags, 1, 0.7)
+            message = f"{name} has no option {word}" if name else f"unknown option {word}"
+            return UsageError(message, hint=f"did you mean {near[0]}?" if near else show_help)
+        if name:
+            return UsageError(f"unexpected argument {word!r} for {name}", hint=show_help)
+        return unknown_command(words[words.index(word) :] if word in words else [word], tasks)
+    if missing := _MISSING_VALUE.fullmatch(str(error)):
+        return UsageError(f"option {to_flag(missing[1])} requires a value", hint=show_help)
+    if name and (arguments := context.missing_positional_args):
+        task = tasks[name]
+        hint = f"usage: {PROGRAM} {usage(task)}" if isinstance(task, FleetTask) else show_help
+        return UsageError(f"{name} requires {' and '.join(str(item.name).upper() for item in arguments)}", hint=hint)
+    return UsageError(str(error), hint=show_help)
+
+
+def unknown_command(words: Sequence[str], tasks: Collection) -> UsageError:
+    """Return the error for *words* that start with no command, with the most similar commands as a hint."""
+    groups = lists(tasks)
+    typed = list(words[:2]) if words[0] in groups and words[1:] and not words[1].startswith("-") else [words[0]]
+    if len(typed) == 1 and typed[0] in groups:
+        return UsageError(f"{typed[0]} is a group of commands", hint=f"{_LIST_COMMANDS} {typed[0]}")
+    same_verb = [name for name in tasks.task_names if name.partition(".")[2] == "-".join(typed)]
+    known = [*tasks.task_names, *groups, *SHORT_NAMES, HELP]
+    near = same_verb or get_close_matches(".".join(typed), [name for name in known if name != words[0]], 1, 0.7)
+    if near:
+        hint = f"did you mean {' or '.join(sorted(near))}?"
+    else:
+        hint = f"{_LIST_COMMANDS} {words[0]}" if words[0] in groups else _LIST_COMMANDS
+    return UsageError(f"unknown command {' '.join(typed)!r}", hint=hint)

@@ -1,0 +1,115 @@
+"""Hooks into Invoke's program, so that ``pvefleet`` and the stock task runners accept the same command lines."""
+
+from __future__ import annotations
+
+import sys
+from functools import partial
+from typing import Any, NoReturn
+
+from invoke import Collection
+from invoke.exceptions import Exit, ParseError
+
+from pvefleet.app.command_line import HELP, HOSTS, parser_for, placed, with_task_first
+from pvefleet.app.task import report_error
+from pvefleet.app.task_list import lists, show, show_list, task_help
+from pvefleet.core.errors import ExitCode, PvefleetError
+from pvefleet.core.program import PROGRAM
+
+
+def prepare(program: Any, tasks: Collection) -> None:
+    """Rewrite the arguments of *program* for Invoke's parser, or answer a request for help or for completion.
+
+    Call this after the tasks are loaded and before their part of the command line is parsed.
+    """
+    core = list(program.initial_context.args.values())
+    if program.args.complete.value:
+        from pvefleet.app.completion import answer
+
+        answer(program.core.remainder, tasks, core)
+        raise Exit
+    program._make_parser = lambda: parser_for(program.core.unparsed, program.collection, program.initial_context)
+    program.parse_tasks = partial(_parse_tasks, program, tasks)
+    program.print_task_help = lambda name: show(task_help(program.collection[name], program.parser.contexts[name]))
+
+    words = _without_help_request(program, tasks)
+    if words and words[0] in lists(tasks) and all(word in ("-h", "--help") for word in words[1:]):
+        show_list(tasks, words[0], PROGRAM)
+    hosts = program.args[HOSTS].value if HOSTS in program.args else None
+    try:
+        program.core.unparsed[:] = placed(words, tasks, core, hosts or "")
+    except PvefleetError as error:
+        report_error(error)
+        raise Exit(code=int(error.exit_code)) from error
+
+
+def _without_help_request(program: Any, tasks: Collection) -> list[str]:
+    """Return the unparsed words. For ``help TASK`` and ``--help TASK``, print the task's help and exit."""
+    words: list[str] = list(program.core.unparsed)
+    if isinstance(subject := program.args.help.value, str):
+        words = [subject, *words]
+    elif words[:1] == [HELP]:
+        words = words[1:]
+    else:
+        return words
+    if not words or words[0] in (HELP, "-h", "--help"):
+        show_overview(program, tasks)
+    name = with_task_first(words, tasks, ())[0]
+    if name in tasks.task_names:
+        show(task_help(tasks[name], parser_for([name], tasks).contexts[name]))
+        raise Exit
+    if len(words) > 1 or name not in lists(tasks):
+        from pvefleet.app.parse_errors import unknown_command
+
+        _reject(unknown_command(words, tasks))
+    return words
+
+
+def _parse_tasks(program: Any, tasks: Collection) -> None:
+    try:
+        type(program).parse_tasks(program)
+    except (ParseError, ValueError) as error:
+        from pvefleet.app.parse_errors import explain
+
+        _reject(explain(error, program.core.unparsed, tasks, program.initial_context))
+    # Invoke only honors --version before the task, and would run the task otherwise.
+    if program.args.version.value:
+        program.print_version()
+        raise Exit
+
+
+def _reject(error: PvefleetError) -> NoReturn:
+    """Report a command line that cannot be parsed, with the exit code that Invoke uses for it."""
+    report_error(error)
+    raise Exit(code=int(ExitCode.BUG))
+
+
+def show_overview(program: Any, tasks: Collection) -> NoReturn:
+    """Print the main help page and exit."""
+    from pvefleet.app.overview import overview
+
+    show(overview(tasks, [name for option in program.core_args() for name in option.names]))
+    raise Exit
+
+
+def prepare_stock(module: str, tasks: Collection) -> None:
+    """Call :func:`prepare` for stock Fabric or Invoke while it loads the tasks; *module* holds its program."""
+    program = getattr(sys.modules.get(module), "program", None)
+    if not hasattr(program, "core"):
+        return
+    prepare(program, tasks)
+    if module == "fabric.main" and (group := _group_to_list(program)) is not None:
+        show_list(tasks, group, PROGRAM)
+
+
+def _group_to_list(program: Any) -> str | None:
+    """Return the group that ``--list`` names on a terminal, an empty text for all groups, or None.
+
+    In a pipe Invoke's own list is printed, because a search needs one line for each task.
+    """
+    asked = program.args.list.value
+    if not asked or program.args["list-format"].value != "flat" or program.args["list-depth"].value:
+        return None
+    from pvefleet.views.output import Output
+    from pvefleet.views.present import has_a_screen
+
+    return ("" if asked is True else str(asked)) if has_a_screen(Output.TABLES) else None
