@@ -21,9 +21,10 @@ def keep(folder: Path, parcel: bytes) -> None:
     head, _, look = parcel.partition(b"\n")
     about = json.loads(head)
     if hashlib.sha256(look).hexdigest() != about["sha256"]:
-        raise ValueError("it did not arrive whole")
+        raise ValueError("the data was corrupted in transfer (checksum mismatch)")
     if 2 * len(parcel) > MOST_BYTES:
-        raise ValueError(f"one look takes {len(parcel) / 1e6:.0f} MB, and two have to fit into {MOST_BYTES / 1e6:.0f}")
+        size, limit = len(parcel) / 1e6, MOST_BYTES / 1e6
+        raise ValueError(f"the recording is {size:.0f} MB, but two recordings must fit into {limit:.0f} MB")
     newest, last_seen, half = folder / "blackbox.zip", folder / "last-seen", folder / "half"
     with (folder / "version").open() as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)

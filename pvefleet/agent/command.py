@@ -17,6 +17,7 @@ from pvefleet.agent.report import AgentReport, AgentRow, AgentState
 from pvefleet.app.consent import consent
 from pvefleet.app.registry import view_of
 from pvefleet.core.node import Node
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import script
 from pvefleet.facts.black_box import KEY_MARK
 from pvefleet.fleet.fleet import Fleet
@@ -39,7 +40,7 @@ def install(fleet: Fleet, *, file: str, plan: bool, yes: bool) -> AgentReport:
     found = _look(fleet)
     rows = tuple(_to_install(entry.name, found[entry.name]) for entry in fleet.targets)
     report = AgentReport(fleet.cluster, "install the agent", rows)
-    task = f"fab node.install --file {shlex.quote(file)}" if file else "fab node.install"
+    task = f"{PROGRAM} node.install --file {shlex.quote(file)}" if file else f"{PROGRAM} node.install"
     if not (names := _agreed(fleet, report, plan=plan, yes=yes)):
         return _with(report, (), task)
     keys = {
@@ -60,8 +61,8 @@ def uninstall(fleet: Fleet, *, plan: bool, yes: bool) -> AgentReport:
     rows = tuple(_to_remove(entry.name, found[entry.name]) for entry in fleet.targets)
     report = AgentReport(fleet.cluster, "remove the agent", rows)
     if not (names := _agreed(fleet, report, plan=plan, yes=yes)):
-        return _with(report, (), "fab node.uninstall")
-    return _with(report, on_each(fleet, names, _remove, _SECONDS), "fab node.uninstall")
+        return _with(report, (), f"{PROGRAM} node.uninstall")
+    return _with(report, on_each(fleet, names, _remove, _SECONDS), f"{PROGRAM} node.uninstall")
 
 
 def _look(fleet: Fleet) -> dict[str, Found]:
@@ -78,14 +79,15 @@ def _to_install(name: str, found: Found) -> AgentRow:
     if "refused" in found:
         why = found["refused"]
     elif not python:
-        why = "it has no python3; there: apt install python3"
+        why = f"python3 is not installed. Run on {name}: apt install python3"
     elif python < _PYTHON:
-        why = f"its python3 is {python[0]}.{python[1]}, and pvefleet needs 3.11, which Proxmox VE 8 has"
+        why = f"{name} has Python {python[0]}.{python[1]}, but pvefleet requires 3.11 (Proxmox VE 8) or newer"
     elif "key" not in found:
-        why = "its root has no SSH key; there: pvecm updatecerts"
+        why = f"root has no SSH key. Run on {name}: pvecm updatecerts"
     else:
-        instead = f" in the place of {found['version']}" if "version" in found else ""
-        note = f"get {installation.PROGRAM}{instead}, a timer, and the members' root keys in {prepare_node.KEYS_DIR}"
+        instead = f" (replacing version {found['version']})" if "version" in found else ""
+        keys = f"the root SSH keys of the cluster nodes in {prepare_node.KEYS_DIR}"
+        note = f"install {installation.PROGRAM}{instead}, the black box timer, and {keys}"
         return AgentRow(name, AgentState.WOULD, note)
     return AgentRow(name, AgentState.REFUSED, why)
 
@@ -94,8 +96,9 @@ def _to_remove(name: str, found: Found) -> AgentRow:
     if "refused" in found:
         return AgentRow(name, AgentState.REFUSED, found["refused"])
     if "traces" not in found:
-        return AgentRow(name, AgentState.ALREADY, "it has no agent")
-    return AgentRow(name, AgentState.WOULD, f"lose {installation.PROGRAM}, the timer, its keys and its black box")
+        return AgentRow(name, AgentState.ALREADY, "the agent is not installed")
+    note = f"remove {installation.PROGRAM}, the black box and its timer, and the SSH keys that the agent added"
+    return AgentRow(name, AgentState.WOULD, note)
 
 
 def _agreed(fleet: Fleet, report: AgentReport, *, plan: bool, yes: bool) -> list[str]:
@@ -123,9 +126,11 @@ def _install(fleet: Fleet, program: bytes, keys: Mapping[str, str], found: Mappi
     if not why and (said := script(node, installation.COMMIT, *keys.values(), timeout=_SECONDS)).exit:
         why = reason(said)
     if not why:
-        return AgentRow(node.name, AgentState.DONE, f"pvefleet {staged.text.strip()} is {installation.PROGRAM}")
+        return AgentRow(
+            node.name, AgentState.DONE, f"installed version {staged.text.strip()} as {installation.PROGRAM}"
+        )
     script(node, installation.DISCARD if "traces" in found[node.name] else installation.REMOVE, timeout=_SECONDS)
-    return AgentRow(node.name, AgentState.FAILED, f"it was not installed: {why}")
+    return AgentRow(node.name, AgentState.FAILED, f"cannot install the agent: {why}")
 
 
 def _read_keys_locally(node: Node, key: str, login_again: Callable[[], Node]) -> str:
@@ -139,4 +144,4 @@ def _remove(node: Node) -> AgentRow:
     said = script(node, installation.REMOVE, timeout=_SECONDS)
     if said.exit:
         return AgentRow(node.name, AgentState.FAILED, reason(said))
-    return AgentRow(node.name, AgentState.DONE, "the agent is gone")
+    return AgentRow(node.name, AgentState.DONE, "removed the agent")

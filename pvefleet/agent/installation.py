@@ -15,7 +15,7 @@ _UNITS = "/etc/systemd/system"
 
 _SERVICE = f"""\
 [Unit]
-Description=pvefleet: write the black box if it is due
+Description=pvefleet: update the black box if it is due
 
 [Service]
 Type=oneshot
@@ -23,14 +23,14 @@ ExecStart=/bin/sh {FOLDER}/if-due
 TimeoutStartSec=120
 TimeoutStopSec=5
 Nice=19
-# Not two lines of the journal every time: only what it says itself.
+# Log only the service's own messages, not systemd's start and stop lines.
 LogLevelMax=notice
 SyslogLevel=warning
 """
 
 _TIMER = """\
 [Unit]
-Description=pvefleet: the black box of the cluster
+Description=pvefleet: update the black box periodically
 
 [Timer]
 OnActiveSec=15
@@ -75,8 +75,8 @@ said=$({PROGRAM} node.record 2>&1) || echo "$said"
 """
 
 LOOK = f"""\
-command -v pvecm >/dev/null || {{ echo "refused it is no Proxmox VE: there is no pvecm"; exit; }}
-[ "$(id -u)" = 0 ] || {{ echo "refused the login is not root's"; exit; }}
+command -v pvecm >/dev/null || {{ echo "refused this host is not a Proxmox VE node (pvecm was not found)"; exit; }}
+[ "$(id -u)" = 0 ] || {{ echo "refused the SSH user does not have root privileges"; exit; }}
 [ ! -x /usr/bin/python3 ] || echo "python $(/usr/bin/python3 -IS -c 'import sys; print(*sys.version_info[:2])')"
 [ ! -s {FOLDER}/version ] || echo "version $(cat {FOLDER}/version)"
 [ ! -s /root/.ssh/id_rsa.pub ] || echo "key $(cut -d ' ' -f 1,2 /root/.ssh/id_rsa.pub)"
@@ -101,7 +101,7 @@ trap discard EXIT
 (umask 077; mkdir -p {FOLDER})
 umask 022
 cat >{PROGRAM}.new
-[ "$(sha256sum <{PROGRAM}.new)" = "$1  -" ] || {{ echo "the file did not arrive whole" >&2; exit 1; }}
+[ "$(sha256sum <{PROGRAM}.new)" = "$1  -" ] || {{ echo "the file was corrupted in transfer" >&2; exit 1; }}
 chmod 755 {PROGRAM}.new
 said=$({PROGRAM}.new --version)
 set -- $said

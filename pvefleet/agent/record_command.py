@@ -12,6 +12,7 @@ from pvefleet.agent.report import AgentReport, AgentRow, AgentState
 from pvefleet.cluster.overload import is_starved
 from pvefleet.core.errors import Refused
 from pvefleet.core.node import CommandResult, Node
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import size
 from pvefleet.facts import peers, recording
 from pvefleet.facts.black_box import FOLDER, PEERS
@@ -37,9 +38,9 @@ def record(fleet: Fleet) -> AgentReport:
     unread = _unread(facts)
     if not keepers and unread:
         message = f"no black box was written: {', '.join(unread)} could not be read ({next(iter(unread.values()))})"
-        raise Refused(message, hint="fab cluster.nodes")
+        raise Refused(message, hint=f"check the nodes: {PROGRAM} cluster.nodes")
     if not keepers:
-        raise Refused("no node that answers has the agent", hint="fab node.install")
+        raise Refused("the agent is not installed on any reachable node", hint=f"install it: {PROGRAM} node.install")
     packed = recording.packed(look, rpo_seconds=fleet.policy.rpo_seconds)
     gists = {one.node: one.line for one in checks.well_read(facts)}
     about, shared = {"sha256": hashlib.sha256(packed).hexdigest(), "last_seen": gists}, _contacts(fleet, facts)
@@ -52,8 +53,9 @@ def record(fleet: Fleet) -> AgentReport:
         files |= {} if node.name == fleet.stands_on else {"begun": ""}
         said = node.run(argv, timeout=_SECONDS, stdin=json.dumps(about | {"files": files}).encode() + b"\n" + packed)
         if said.exit:
-            return AgentRow(node.name, AgentState.FAILED, f"its black box was not written: {reason(said)}")
-        return AgentRow(node.name, AgentState.DONE, f"{len(gists)} of {len(facts.nodes)} nodes, {size(len(packed))}")
+            return AgentRow(node.name, AgentState.FAILED, f"cannot write the black box: {reason(said)}")
+        note = f"recorded the guests of {len(gists)} of {len(facts.nodes)} nodes ({size(len(packed))})"
+        return AgentRow(node.name, AgentState.DONE, note)
 
     rows = on_each(fleet, keepers, hand_over, _SECONDS)
     rows += tuple(

@@ -27,7 +27,7 @@ EARLIEST = 315532800
 _LEFT_OUT = ("pvefleet/_beside/lab/", "pvefleet/_beside/tests/")
 """Parts of the wheel that need more than a node has."""
 _START = "pvefleet/_beside/setup/on_node.py"
-_HEAD = b'#!/usr/bin/python3 -IS\n"This file is cut off: copy pvefleet.pyz once more.\n'
+_HEAD = b'#!/usr/bin/python3 -IS\n"This file is truncated: copy pvefleet.pyz again.\n'
 """The node's own interpreter, whatever somebody has installed for it or set in the environment.
 
 Python takes a file that lacks its end for a script, and shows the first line that is no Python.
@@ -57,10 +57,11 @@ def ours() -> bytes:
         return build({str(one): one.read_binary() for one in files if one.parts[0].startswith("pvefleet")})
     with tempfile.TemporaryDirectory() as folder:
         made = Path(folder, "pvefleet.pyz")
-        if subprocess.run(
-            [sys.executable, root / "setup/bundle.py", made], capture_output=True, check=False
-        ).returncode:
-            raise UsageError("the file for the nodes could not be made", hint="make bundle says why")
+        argv = [sys.executable, str(root / "setup/bundle.py"), str(made)]
+        built = subprocess.run(argv, capture_output=True, text=True, check=False)
+        if built.returncode:
+            reason = built.stderr.strip().rpartition("\n")[2] or f"exit status {built.returncode}"
+            raise UsageError(f"cannot build pvefleet.pyz for the nodes: {reason}", hint="pass a built file with --file")
         return made.read_bytes()
 
 
@@ -75,7 +76,7 @@ def read(file: Path) -> bytes:
         raise UsageError(f"cannot read {file}: {error.strerror}") from error
     except (zipfile.BadZipFile, zlib.error, EOFError):
         pass
-    raise UsageError(f"{file} is no pvefleet.pyz, or not all of it", hint="copy it once more, or leave --file out")
+    raise UsageError(f"{file} is truncated or is not a pvefleet.pyz", hint="copy the file again, or omit --file")
 
 
 def _product(wheel: Mapping[str, bytes]) -> Iterator[tuple[str, bytes]]:

@@ -10,6 +10,7 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.views.console import print_led
 
 _STYLE = {AgentState.WOULD: "hint", AgentState.REFUSED: "warn", AgentState.FAILED: "bad"}
+_LABELS = {AgentState.WOULD: "planned", AgentState.ALREADY: "skipped"}
 _VERDICTS = {ExitCode.OK: ("done", "good"), ExitCode.REFUSED: ("refused", "bad")}
 
 
@@ -20,6 +21,7 @@ def print_agent(report: AgentReport, console: Console) -> None:
     console.print(Text.assemble(verdict, f": {report.summary} ({report.cluster or 'no cluster'})"))
     width = max(len(row.node) for row in report.nodes)
     for row in report.nodes:
-        print_led(f"  {row.node:<{width}}  {row.state:<7}  ", _STYLE.get(row.state, "good"), Text(row.note), console)
+        label = _LABELS.get(row.state, row.state.value)
+        print_led(f"  {row.node:<{width}}  {label:<7}  ", _STYLE.get(row.state, "good"), Text(row.note), console)
     if report.next_command:
         console.print(Text.assemble(("next: ", "hint"), report.next_command), soft_wrap=True)

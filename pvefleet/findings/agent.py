@@ -4,23 +4,27 @@ from pvefleet.findings.kind import Kind
 
 BLACK_BOX_KNEW = Kind(
     "AGT-I-0001",
-    "what a black box knew of the node",
-    "The node cannot tell of its guests now. This is what it said last; whatever has happened since is not in it, and "
-    "no change rests on it.",
-    "Any report as of then, such as: fab node.ssh {node} -- pvefleet guest.list --offline {file}",
+    "last known guest states from the black box",
+    "The node cannot report its guests now, so their states are taken from the black box, the agent's periodic "
+    "recording of the cluster. Later events are missing from it, and pvefleet never bases a change on it.",
+    "Any report can be read from the black box, for example the guest list: "
+    "`pvefleet node.ssh {node} -- /usr/local/sbin/pvefleet guest.list --offline {file}`",
 )
 
 AGENT_OF_ANOTHER_VERSION = Kind(
     "AGT-I-0002",
-    "the agent is another version of pvefleet",
-    "What is typed at the node's console is done by that version. An older one may not go on with a newer one's run.",
-    "Give it this one: fab node.install {subject}",
+    "agent has a different pvefleet version",
+    "Commands typed on the node's console use the pvefleet version that is installed on the node. An older version "
+    "may be unable to resume a run that a newer version started.",
+    "Install this version on {subject}: `pvefleet node.install {subject}`",
 )
 
 BLACK_BOX_UNUSABLE = Kind(
     "AGT-W-0003",
-    "the black box is not kept",
-    "It is to be written every five minutes. The timer may be off, the disk full, or the cluster too large for it. "
-    "journalctl -u pvefleet-blackbox has the agent's own words.",
-    "This starts the timer, and says what keeps the box from being written: fab node.install {subject}",
+    "black box is not being updated",
+    "The agent should record the cluster's state in the node's black box every five minutes. The timer may be "
+    "stopped, the disk may be full, or the cluster may exceed the size limit. The agent logs its errors in the "
+    "journal of the unit pvefleet-blackbox.",
+    "Reinstall the agent, which starts the timer and reports why the black box cannot be written: "
+    "`pvefleet node.install {subject}`",
 )
