@@ -1,31 +1,31 @@
-"""Quorum, links, members, corosync, certificates."""
+"""Quorum, membership, corosync and certificates."""
 
 from pvefleet.app.scope import Targets
-from pvefleet.app.task import fleet
+from pvefleet.app.task import ACCEPT_HELP, fleet
 
-_DISARM = "Disarm HA for the time, where it holds any watchdog, and arm it again at the end (Proxmox VE 9.2 and newer)."
+_DISARM = "Disarm HA during the change if a watchdog is active, and arm it afterwards (Proxmox VE 9.2 or newer)."
 
 
 @fleet(
     targets=Targets.NONE,
     names=("address",),
     help={
-        "address": "Any node of the cluster that answers: [USER@]HOST[:PORT], or a host of your ~/.ssh/config.",
-        "user": "The login name; default: root, or what ~/.ssh/config says.",
-        "identity": "The private key; default: those that ssh would use.",
-        "gateway": "A machine to go through: [USER@]HOST[:PORT], or a gateway of hosts.toml.",
+        "address": "Any reachable cluster node: [USER@]HOST[:PORT], or a host from ~/.ssh/config.",
+        "user": "The SSH user; default: the user in ~/.ssh/config, or root.",
+        "identity": "The SSH private key; default: the keys that ssh would use.",
+        "gateway": "A jump host: [USER@]HOST[:PORT], or a gateway from hosts.toml.",
         "fingerprint": "Trust the node if its host key has this SHA256:... fingerprint.",
-        "plan": "Only show the file.",
-        "yes": "Trust the node's key and write without asking. Only on a network you trust.",
+        "plan": "Show the file without writing it.",
+        "yes": "Trust the host key and write the file without asking. Use only on a trusted network.",
     },
 )
 def discover(c, address, user="", identity="", gateway="", fingerprint="", plan=False, yes=False):
-    """Write hosts.toml by what one node knows.
+    """Create hosts.toml from one cluster node.
 
-    Also without quorum. Run again, it shows what has changed.
-    Exit codes: as cluster.status; 3 refused, nothing written.
+    Works without quorum. If hosts.toml already exists, shows what has changed.
+    Exit codes: as for cluster.status; 3 refused, nothing was written.
 
-      fab cluster.discover 10.0.1.11
+      pvefleet cluster.discover 10.0.1.11
     """
     from pvefleet.status.discovery_command import discover as find
 
@@ -37,14 +37,14 @@ def discover(c, address, user="", identity="", gateway="", fingerprint="", plan=
 def status(c):
     """Show quorum, nodes, links, guests, findings.
 
-    What every node itself sees, and everything that is not as it should be. Needs
-    neither the API nor quorum nor a live pmxcfs. What could not be seen is said,
-    never shown as well. On a node: inv cluster.status shows that node's view
-    alone.
-    Exit codes: 0 healthy, 4 warnings, 5 critical, 11 none read, 13 not clear.
+    A quick check of each node's own view of the cluster; cluster.check is the
+    complete daily check. Works without the API, quorum or pmxcfs. Anything that
+    could not be read is reported as unknown. On a node, --alone shows only that
+    node's view.
+    Exit codes: 0 healthy, 4 warnings, 5 critical, 11 unreachable, 13 unparsable.
 
-      fab cluster.status
-      fab -H @prod cluster.status --json
+      pvefleet cluster.status
+      pvefleet -H @prod cluster.status --json
     """
     from pvefleet.status.command import cluster_status
 
@@ -53,9 +53,9 @@ def status(c):
 
 @fleet(name="list", targets=Targets.CLUSTERS, lists=True, wakes=True)
 def list_(c):
-    """Show every cluster with its worst finding.
+    """List all clusters with their worst finding.
 
-    Exit codes: as cluster.status, the worst of all that hosts.toml lists.
+    Exit codes: as for cluster.status; the worst of all clusters in hosts.toml.
     """
     from pvefleet.status.command import list_clusters
 
@@ -64,10 +64,10 @@ def list_(c):
 
 @fleet(lists=True, reads=True, local=True)
 def nodes(c):
-    """Show every node in detail.
+    """Show the details of each node.
 
-    Id, state, votes, quorum, addresses, version, uptime, clock, guests.
-    Exit codes: as cluster.status, without the links.
+    Node ID, state, votes, quorum, addresses, version, uptime, clock and guests.
+    Exit codes: as for cluster.status, ignoring corosync links.
     """
     from pvefleet.facts.section import Section
     from pvefleet.status.checks import nodes_report
@@ -77,10 +77,10 @@ def nodes(c):
 
 @fleet(reads=True, local=True)
 def links(c):
-    """Show every corosync link in both directions.
+    """Show each corosync link in both directions.
 
-    As the node at its start sees it, with addresses and MTU.
-    Exit codes: as cluster.status, for links and membership alone.
+    Shows the state that the source node reports, with addresses and MTU.
+    Exit codes: as for cluster.status, for links and membership only.
     """
     from pvefleet.facts.section import Section
     from pvefleet.status.checks import links_report
@@ -90,17 +90,16 @@ def links(c):
 
 @fleet(reads=True, local=True)
 def corosync(c):
-    """Show corosync's configuration and timers.
+    """Show the corosync configuration and timers.
 
-    The configuration as the cluster has it, and where files and running values
-    differ. Compares /etc/pve/corosync.conf, /etc/corosync/corosync.conf and what
-    corosync runs with, key by key, on every node, and says what each difference
-    waits for: a copy, a reload, a restart. Timers are the effective ones, with
-    the sum they come from. Works without quorum. On a node: inv cluster.corosync
-    shows its view alone.
-    Exit codes: 0 healthy, 4 warnings, 5 critical, 11 none read, 13 not clear.
+    Compares /etc/pve/corosync.conf, /etc/corosync/corosync.conf and the running
+    values key by key on every node, and reports whether a difference needs a file
+    copy, a reload or a restart. Shows the effective timers and how they are
+    calculated. Works without quorum. On a node, --alone shows only that node's
+    view.
+    Exit codes: 0 healthy, 4 warnings, 5 critical, 11 unreachable, 13 unparsable.
 
-      fab cluster.corosync
+      pvefleet cluster.corosync
     """
     from pvefleet.corosync.checks import corosync_report
     from pvefleet.facts.section import Section
@@ -112,21 +111,21 @@ def corosync(c):
     reads=True,
     local=True,
     help={
-        "only": "Comma-separated codes, or beginnings of codes: LNK,QUO-E-0001.",
-        "waivers": "Waivers file; default: waivers.toml beside hosts.toml, where there is one.",
-        "nagios": "One line and the exit codes of a Nagios plugin: 0, 1, 2, 3.",
+        "only": "Comma-separated finding codes or prefixes, such as LNK,QUO-E-0001.",
+        "waivers": "The waivers file; default: waivers.toml next to hosts.toml, if it exists.",
+        "nagios": "Print one line and exit like a Nagios plugin (0, 1, 2 or 3).",
     },
 )
 def check(c, only="", waivers="", nagios=False):
-    """Look at everything that can be wrong.
+    """Run the complete daily health check.
 
-    Status, configuration, keys, names, services, certificates, links, how it is
-    built. Every finding comes with what was seen and what to do; docs/findings.md
-    explains each code. A waivers file says which findings somebody lives with,
-    who, why, and until when.
-    Exit codes: 0 nothing, 4 warnings, 5 critical, 11 none read, 13 not clear.
+    Checks status, configuration, keys, host names, services, certificates, links
+    and cluster design. Each finding has evidence, a fix and a code; see
+    pvefleet explain CODE. A waivers file records which findings are tolerated, by
+    whom, why and until when.
+    Exit codes: 0 healthy, 4 warnings, 5 critical, 11 unreachable, 13 unparsable.
 
-      fab cluster.check --only LNK,QUO
+      pvefleet cluster.check --only LNK,QUO
     """
     from pvefleet.status.check_command import check as check_cluster
 
@@ -135,14 +134,14 @@ def check(c, only="", waivers="", nagios=False):
 
 @fleet(reads=True, local=True)
 def compare(c):
-    """Show whose configuration wins when nodes meet.
+    """Show which node's /etc/pve wins on rejoin.
 
-    Compares the configurations of nodes that are apart, and says what the others
-    lose. The highest version wins, whatever quorum says. So look before a node
-    comes back to a cluster that ran on with expected votes set by hand: start it
-    cut off from the others, or with corosync stopped (docs/failover.md). Changes
-    nothing. On a node: inv cluster.compare shows its own version alone.
-    Exit codes: 0 no loss, 4 warnings, 5 critical, 11 none read, 13 not clear.
+    Compares the pmxcfs databases of separated nodes and shows which changes would
+    be lost. The highest version wins, regardless of quorum. Run this before a
+    node rejoins a cluster in which you lowered expected votes: boot the node
+    isolated from the others, or with corosync stopped. Makes no changes. On a
+    node, --alone shows only that node's version.
+    Exit codes: 0 no loss, 4 warnings, 5 critical, 11 unreachable, 13 unparsable.
     """
     from pvefleet.facts.section import Section
     from pvefleet.status.compare import compare_report
@@ -156,22 +155,22 @@ def compare(c):
     local=True,
     help={
         "unit": "Comma-separated systemd units; default: corosync, pve-cluster, the HA daemons, the watchdog.",
-        "since": "An age (90s, 15m, 2h, 1d) or a moment (2026-11-24 22:00, by the node's clock in UTC); default: 1h.",
-        "grep": "Only messages that match this pattern.",
-        "lines": "At most so many messages per node, the newest; default: 500.",
-        "follow": "Go on showing new messages until interrupted.",
+        "since": "An age (90s, 15m, 2h, 1d) or a time (2026-11-24 22:00, UTC on the node's clock); default: 1h.",
+        "grep": "Show only messages that match this pattern.",
+        "lines": "The maximum number of recent messages per node; default: 500.",
+        "follow": "Keep printing new messages until interrupted.",
     },
 )
 def logs(c, unit="", since="", grep="", lines="", follow=False):
-    """Show the journals of all nodes as one stream.
+    """Show the merged journals of the nodes.
 
-    In the order in which things happened: clocks are corrected. Works without
-    quorum and without pmxcfs. Of all nodes, or of those named. A terminal shows
-    the last 50 messages, unless --since, --grep or --lines says how much to show.
-    Exit codes: 0, 4 a node was not read, 11 none was.
+    Sorts the messages by time, corrected for clock offsets. Works without quorum
+    or pmxcfs. Reads all nodes unless you name some. On a terminal, shows the last
+    50 messages unless you give --since, --grep or --lines.
+    Exit codes: 0 done, 4 a node could not be read, 11 no node reachable.
 
-      fab cluster.logs --since 15m --grep "link|quorum"
-      fab cluster.logs pve02 --unit corosync --follow
+      pvefleet cluster.logs --since 15m --grep "link|quorum"
+      pvefleet cluster.logs pve02 --unit corosync --follow
     """
     from pvefleet.status import logs_command as journals
 
@@ -183,16 +182,16 @@ def logs(c, unit="", since="", grep="", lines="", follow=False):
     name="exec",
     targets=Targets.NAMED,
     as_login=True,
-    help={"command": "What to run, by the node's /bin/sh; or write it after --.", "timeout": "Seconds on each node."},
+    help={"command": "The command for /bin/sh; also given after --.", "timeout": "The timeout per node, in seconds."},
 )
 def exec_(c, command="", timeout=""):
-    """Run one plain command on some nodes.
+    """Run a shell command on the given nodes.
 
-    Side by side, over our own checked connections.
-    Exit codes: 0 it ended well everywhere, 11 no node was reached, 20 it failed
-    somewhere, 22 an outcome is unknown.
+    Runs in parallel, over SSH with verified host keys.
+    Exit codes: 0 succeeded on all nodes, 11 no node reachable, 20 failed on some
+    nodes, 22 outcome unknown.
 
-      fab cluster.exec pve01 pve02 -- uptime -p
+      pvefleet cluster.exec pve01 pve02 -- uptime -p
     """
     from pvefleet.status.execute_command import execute
 
@@ -201,18 +200,19 @@ def exec_(c, command="", timeout=""):
 
 @fleet(name="restart-corosync", names=("node",), changes=True, help={"disarm-ha": _DISARM})
 def restart_corosync(c, disarm_ha=False):
-    """Restart corosync on one node after another.
+    """Restart corosync, one node at a time.
 
-    The HA manager's last; stops at the first that does not come back. Of all, or
-    of those named. Before each: everybody reachable, a member and quorate, all
-    links connected, one valid configuration, votes enough without the node, its
-    watchdog released or HA disarmed. After each: the cluster is whole again by
-    every node's own view, and stays so.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    Restarts corosync on all nodes or on the named nodes, the active CRM's node
+    last, and stops if a node does not rejoin. Before each restart, all nodes must
+    be reachable, quorate members with connected links and the same valid
+    configuration; the cluster must keep quorum without the node; and the node's
+    watchdog must be released or HA disarmed. After each restart, every node must
+    report a complete and stable cluster.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.restart-corosync --plan
-      fab cluster.restart-corosync --disarm-ha
-      fab cluster.restart-corosync pve02 \\
+      pvefleet cluster.restart-corosync --plan
+      pvefleet cluster.restart-corosync --disarm-ha
+      pvefleet cluster.restart-corosync pve02 \\
         --accept RST-W-0001:pve02='guests may fail over'
     """
     from pvefleet.corosync.restart_corosync import RestartCorosync
@@ -225,18 +225,18 @@ def restart_corosync(c, disarm_ha=False):
     name="set-totem",
     changes=True,
     iterable=("set",),
-    help={"set": "A setting: token=5000, interface.1.knet_link_priority=10; token= takes it out. Repeatable."},
+    help={"set": "KEY=VALUE, such as token=5000 or interface.1.knet_link_priority=10. KEY= unsets it. Repeatable."},
 )
 def set_totem(_c, set):
-    """Change corosync's token, timers, priorities.
+    """Change corosync timers and link priorities.
 
-    Live. docs/corosync.md lists the settings. Shows the difference, and when each
-    value takes effect. A fallback stands on every node first: unless everything
-    is proven well on every node, and still is when a cut would have shown, the
-    old values come back by themselves.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    Changes the running cluster. The plan shows the difference and when each value
+    takes effect. An automatic revert is armed on every node first: the old values
+    are restored unless all nodes are healthy and stay healthy for long enough to
+    reveal a lost connection.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.set-totem --set token=5000 --plan
+      pvefleet cluster.set-totem --set token=5000 --plan
     """
     from pvefleet.corosync.set_totem import SetTotem
 
@@ -248,25 +248,25 @@ def set_totem(_c, set):
     changes=True,
     iterable=("off",),
     help={
-        "votes": "How many votes to expect.",
-        "restore": "In place of a number: corosync adds up its nodelist again, once everybody is back.",
-        "off": "NODE=HOW: this node is off, and how that is known. Repeatable; not needed where its BMC proves it.",
-        "hold": "Stay, and set the votes anew whenever a reload has dropped them, until interrupted.",
+        "votes": "The number of expected votes.",
+        "restore": "Restore expected votes from the nodelist, after all nodes have rejoined.",
+        "off": "NODE=HOW: how you know that NODE is powered off. Repeatable; not needed if its BMC confirms it.",
+        "hold": "Keep running until interrupted; after each reload, recheck the evidence and set the votes again.",
     },
 )
 def expected(c, off, votes="", restore=False, hold=False):
-    """Give those who are left quorum.
+    """Lower expected votes to regain quorum.
 
-    By expecting fewer votes, once everybody who is away is proven down. A sign of
-    life of an absent node refuses it, always. Beyond silence it takes a BMC that
-    reads off, or your word that the node is off and how that is known
-    (docs/evidence.md). Corosync's next reload drops it: with --hold it is set
-    anew then, on new evidence; without, by the same command. That also takes away
-    the lock on corosync.conf that pvecm delnode leaves behind.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    Runs pvecm expected after all offline nodes are confirmed down. Always refused
+    if an offline node shows a sign of life. Being unreachable is not enough: the
+    BMC must report power off, or you state with --off how you know that the node
+    is off. The next corosync reload resets expected votes; use --hold or repeat
+    the command. Also removes the stale lock on corosync.conf that pvecm delnode
+    leaves behind.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.expected 1 --off pve02='no cord' --off pve03=burnt --plan
-      fab cluster.expected --restore
+      pvefleet cluster.expected 1 --off pve02=unplugged --off pve03=burnt --plan
+      pvefleet cluster.expected --restore
     """
     from pvefleet.app.expected_votes import expected as meant
 
@@ -279,24 +279,24 @@ def expected(c, off, votes="", restore=False, hold=False):
     changes=True,
     iterable=("off",),
     help={
-        "dead": "They are down for good: nothing is shut down, and without quorum they are removed all the same.",
-        "drain": "First move all its guests to the other nodes, as node.drain does.",
-        "off": "NODE=HOW: this node is off, and how that is known. Repeatable; not needed where its BMC proves it.",
+        "dead": "The nodes are permanently down: skip the shutdown, and remove them even without quorum.",
+        "drain": "Migrate all guests to other nodes first, as node.drain does.",
+        "off": "NODE=HOW: how you know that NODE is powered off. Repeatable; not needed if its BMC confirms it.",
     },
 )
 def remove(c, off, dead=False, drain=False):
-    """Take a node out of the cluster for good.
+    """Remove a node from the cluster permanently.
 
-    Shown with all that names it, proven off, removed, cleaned up. One that lives
-    has to be empty: --drain moves its guests away. It is then shut down, and its
-    BMC has to say so. With --dead the nodes have to be proven
-    down (docs/evidence.md); where they have taken quorum along, the votes of
-    those who are left are expected instead, anew after each. Guests'
-    configurations are never deleted.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    Shows all references to the node, confirms that it is powered off, removes it
+    and cleans up. A running node must have no guests (see --drain); it is shut
+    down, and its BMC must report power off. With --dead, the nodes must be
+    confirmed down; if quorum was lost, expected votes are lowered again after
+    each removal. Guest configurations are never deleted.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.remove pve04 --drain --plan
-      fab cluster.remove pve02 pve03 --dead --off pve02=wet --off pve03=wet
+      pvefleet cluster.remove pve04 --drain --plan
+      pvefleet cluster.remove pve02 pve03 --dead \\
+        --off pve02=unplugged --off pve03=unplugged
     """
     from pvefleet.joining.membership_command import remove as meant
 
@@ -305,15 +305,15 @@ def remove(c, off, dead=False, drain=False):
 
 @fleet(targets=Targets.ONE, changes=True)
 def reset(c):
-    """Separate a node that is no member any more.
+    """Make a former member a standalone node.
 
-    One that was removed, or whose join has failed. Its part of the cluster goes,
-    in one script on the node, and whatever would keep it out of the next cluster.
-    Where the nodelist still has it, it leaves that as well. Its own guests stay.
-    Refused for a member, and while guests run.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    For a node that was removed or that failed to join. One script on the node
+    deletes its cluster configuration and anything that would block a later join.
+    The node is also removed from the nodelist if it is still listed. Its own
+    guests are kept. Refused for a cluster member and while guests are running.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.reset pve04 --plan
+      pvefleet cluster.reset pve04 --plan
     """
     from pvefleet.joining.membership_command import reset as procedure
 
@@ -326,18 +326,18 @@ def reset(c):
     iterable=("address",),
     help={
         "link": "The number of the new link.",
-        "address": "NODE=IP; default: as hosts.toml has it. Repeatable.",
+        "address": "NODE=IP; default: the address in hosts.toml. Repeatable.",
         "disarm-ha": _DISARM,
     },
 )
 def add_link(c, link, address, disarm_ha=False):
-    """Add a link to corosync, live, on every node.
+    """Add a corosync link to the running cluster.
 
-    Every address is on its node, used once, and reached by every other node. A
-    fallback stands on every node first.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    Each address must be configured on its node, unique, and reachable from all
+    other nodes. An automatic revert is armed on every node first.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.add-link --link 2 --address pve01=10.79.0.1 \\
+      pvefleet cluster.add-link --link 2 --address pve01=10.79.0.1 \\
         --address pve02=10.79.0.2 --address pve03=10.79.0.3
     """
     from pvefleet.corosync import link_probe_command as link_probe
@@ -347,13 +347,13 @@ def add_link(c, link, address, disarm_ha=False):
 
 @fleet(name="remove-link", changes=True, help={"link": "The number of the link.", "disarm-ha": _DISARM})
 def remove_link(c, link, disarm_ha=False):
-    """Remove a link from corosync, live.
+    """Remove a corosync link without a restart.
 
-    Refused where the links that stay do not connect everybody. A fallback stands
-    on every node first: a link that was needed after all comes back by itself.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    Refused if the remaining links do not connect all nodes. An automatic revert
+    is armed on every node first, and restores the link if it was still needed.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.remove-link --link 1 --plan
+      pvefleet cluster.remove-link --link 1 --plan
     """
     from pvefleet.corosync import link_probe_command as link_probe
 
@@ -366,22 +366,22 @@ def remove_link(c, link, disarm_ha=False):
     iterable=("address", "over_address"),
     help={
         "link": "The number of the link.",
-        "address": "NODE=IP; who is not named keeps its own. Repeatable.",
-        "over": "The number of a further link that is added first and stays: what a cluster with a single link needs.",
-        "over-address": "NODE=IP of that link; default: as hosts.toml has it. Repeatable.",
+        "address": "NODE=IP; other nodes keep their address. Repeatable.",
+        "over": "Add a link with this number first, and keep it. Required if the cluster has only one link.",
+        "over-address": "NODE=IP for the --over link; default: the address in hosts.toml. Repeatable.",
         "disarm-ha": _DISARM,
     },
 )
 def change_link(c, link, address, over_address, over="", disarm_ha=False):
-    """Give a corosync link other addresses, live.
+    """Change the addresses of a corosync link.
 
-    It is removed and added anew, while another link carries the traffic. corosync
-    refuses an address that changes in place. Each reload has its own fallback on
-    every node.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    corosync cannot change an address in place, so the link is removed and added
+    again while another link carries the traffic. An automatic revert is armed on
+    every node before each reload.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.change-link --link 1 --address pve02=10.78.0.12
-      fab cluster.change-link --link 0 --address pve02=10.7.0.12 --over 1
+      pvefleet cluster.change-link --link 1 --address pve02=10.78.0.12
+      pvefleet cluster.change-link --link 0 --address pve02=10.7.0.12 --over 1
     """
     from pvefleet.corosync import link_probe_command as link_probe
 
@@ -390,14 +390,14 @@ def change_link(c, link, address, over_address, over="", disarm_ha=False):
 
 @fleet(name="refresh-node", changes=True, targets=Targets.ONE)
 def refresh_node(c):
-    """Bring back a node with an old corosync.conf.
+    """Update a node's outdated corosync.conf.
 
-    One that slept through a change: it gets the cluster's, and corosync starts.
-    Refused for a node that was removed meanwhile, or whose authkey is another
-    one.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    For a node that was offline during a change: copies the cluster's current
+    corosync.conf to the node and starts corosync. Refused if the node has been
+    removed from the cluster or has a different authkey.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.refresh-node pve03 --plan
+      pvefleet cluster.refresh-node pve03 --plan
     """
     from pvefleet.corosync.refresh_node import RefreshNode
 
@@ -411,21 +411,20 @@ def refresh_node(c):
     changes=True,
     help={
         "link": "The number of the link.",
-        "node": "On which node its packets are dropped.",
+        "node": "The node on which the link's packets are dropped.",
         "disarm-ha": _DISARM,
     },
 )
 def test_link(c, link, node="", disarm_ha=False):  # noqa: PT028 - a task, not a test
-    """See another link take over when one fails.
+    """Test corosync failover to another link.
 
-    Drops one link's packets on one node for some seconds, and lets them through
-    again. Only corosync's own UDP port is dropped, both ways, never the
-    interface; a timer that is armed first lets them through again whatever
-    happens. Every other link has to be connected, and the node's watchdog
-    released.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    Drops one link's packets on one node for a few seconds. Only corosync's UDP
+    port is blocked, in both directions; the interface stays up. A timer, armed
+    first, always removes the block. All other links must be connected, and the
+    node's watchdog must be released.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.test-link pve02 --link 0
+      pvefleet cluster.test-link pve02 --link 0
     """
     from pvefleet.core.inventory import key_of
     from pvefleet.corosync.link_findings import parse_link
@@ -438,23 +437,24 @@ def test_link(c, link, node="", disarm_ha=False):  # noqa: PT028 - a task, not a
     names=("node",),
     connects=False,
     help={
-        "gateway": "Instead of nodes: this jump host of hosts.toml. Trust it before the nodes behind it.",
-        "qnetd": "The IP address of a QDevice's server: the nodes are to trust it, and it lets their root log in.",
-        "fingerprint": "Trust without asking where the key has this SHA256:... fingerprint (one node).",
-        "yes": "Trust every key that is not known yet without asking. Only on a network you trust.",
+        "gateway": "Trust this jump host from hosts.toml instead of nodes. Do this before the nodes behind it.",
+        "qnetd": "The IP address of a QNetd server: make the nodes trust its host key, and authorize their root keys.",
+        "fingerprint": "Trust the key without asking if it has this SHA256:... fingerprint (one node only).",
+        "yes": "Trust all unknown keys without asking. Use only on a trusted network.",
     },
 )
 def trust(c, gateway="", qnetd="", fingerprint="", yes=False):
     """Fetch, show and pin the nodes' host keys.
 
-    They are pinned under the nodes' names, once you agree. Compare with
-    ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub on the node's console. A key
-    that has changed is never replaced here.
-    Exit codes: 0 all trusted, 3 one was not taken, 11 no key could be fetched, 20
-    some could not.
+    After you confirm, each SSH host key is pinned under the node's name. Compare
+    the fingerprint on the node's console with
+    ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub. A changed key is never
+    replaced.
+    Exit codes: 0 all trusted, 3 a key was rejected, 11 no key could be fetched,
+    20 some keys could not be fetched.
 
-      fab cluster.trust pve01 --fingerprint SHA256:...
-      fab cluster.trust --qnetd 192.0.2.9
+      pvefleet cluster.trust pve01 --fingerprint SHA256:...
+      pvefleet cluster.trust --qnetd 192.0.2.9
     """
     if qnetd:
         from pvefleet.joining.trust_qnetd_command import trust_qnetd
@@ -470,22 +470,21 @@ def trust(c, gateway="", qnetd="", fingerprint="", yes=False):
     wakes=True,
     iterable=("address",),
     help={
-        "to": "The cluster, or one of its nodes; default: the one that hosts.toml lists the nodes under.",
-        "address": "NODE:LINK=IP, where it is not what hosts.toml says; none for no such link. Repeatable.",
-        "with-testinfra": "Also run tests/acceptance, a pytest-testinfra suite, on these nodes and the members.",
+        "to": "The cluster to join, or one of its members; default: the nodes' cluster in hosts.toml.",
+        "address": "NODE:LINK=IP overrides hosts.toml; NODE:LINK=none omits the link. Repeatable.",
+        "with-testinfra": "Also run the pytest-testinfra acceptance suite on these nodes and the members.",
     },
 )
 def preflight(c, address, to="", with_testinfra=False):
-    """Look whether nodes can join their cluster.
+    """Check whether nodes can join the cluster.
 
-    Those that are named, else all that are in none. Each node by itself: empty,
-    well named, no leftovers. Beside the members: versions, clocks, storages,
-    links. And each pair, both ways: SSH, API, corosync's packets on every link,
-    latency, packet size. Changes nothing.
-    Exit codes: 0 nothing speaks against it, 4 warnings, 5 critical, 11 no node
-    could be read.
+    Checks the named nodes, or all standalone nodes. Each node: no guests, a valid
+    name, no leftover cluster configuration. Against the members: versions,
+    clocks, storages and links. Each pair, in both directions: SSH, API, corosync
+    traffic on every link, latency and MTU. Makes no changes.
+    Exit codes: 0 all checks passed, 4 warnings, 5 critical, 11 unreachable.
 
-      fab cluster.preflight pve02 pve03 --to prod
+      pvefleet cluster.preflight pve02 pve03 --to prod
     """
     from pvefleet.joining.preflight_command import preflight as look
 
@@ -498,20 +497,20 @@ def preflight(c, address, to="", with_testinfra=False):
     changes=True,
     iterable=("address",),
     help={
-        "name": "The cluster's name, as hosts.toml has it.",
-        "address": "NODE:LINK=IP, where it is not what hosts.toml says; none for no such link. Repeatable.",
-        "votes": "The node's votes.",
+        "name": "The cluster name, as in hosts.toml.",
+        "address": "NODE:LINK=IP overrides hosts.toml; NODE:LINK=none omits the link. Repeatable.",
+        "votes": "The number of votes of the node.",
     },
 )
 def create(c, name, address, votes="1"):
-    """Begin a cluster on one node.
+    """Create a cluster on one node.
 
-    It keeps its guests. Looks first whether the node can: its name, its
-    addresses, leftovers of another cluster. Done is what has quorum and a
-    writable /etc/pve, not what exited 0.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    The node keeps its guests. Checks the node's name and addresses, and looks for
+    leftovers of another cluster first. Succeeds only when the node is quorate and
+    /etc/pve is writable.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.create prod pve01 --plan
+      pvefleet cluster.create prod pve01 --plan
     """
     from pvefleet.joining import membership_command as membership
 
@@ -523,25 +522,26 @@ def create(c, name, address, votes="1"):
     changes=True,
     iterable=("address",),
     help={
-        "to": "The cluster, or the member to join through; default: any member with quorum.",
-        "address": "NODE:LINK=IP, where it is not what hosts.toml says; none for no such link. Repeatable.",
-        "votes": "The votes of each node.",
-        "transport": "ssh: over keys that are made known first; api: with the password of the member's root.",
-        "fingerprint": "With api: of the member's certificate; default: what is read there.",
-        "redo-qdevice": "Take the QDevice out before, and set it up again where the number of nodes is even then.",
+        "to": "The cluster, or the member to join through; default: any quorate member.",
+        "address": "NODE:LINK=IP overrides hosts.toml; NODE:LINK=none omits the link. Repeatable.",
+        "votes": "The number of votes of each node.",
+        "transport": "ssh: exchange SSH keys first and use them; api: use the member's root password.",
+        "fingerprint": "The member's certificate fingerprint, for --transport api; default: read from the member.",
+        "redo-qdevice": "Remove the QDevice first, and set it up again if the new number of nodes is even.",
     },
 )
 def join(c, address, to="", votes="1", transport="ssh", fingerprint="", redo_qdevice=False):
-    """Let nodes join their cluster.
+    """Join nodes to the cluster.
 
-    One after another; those that are members are skipped. The whole
-    cluster.preflight comes first. Nothing can ask, or wait for ever. Done is a
-    member by everybody's view, with quorum, links, a writable /etc/pve, a
-    certificate, and our login. A join that broke off is taken up where it stands.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    Runs all checks of cluster.preflight, then joins one node at a time and skips
+    existing members. The native commands never prompt or wait indefinitely. A
+    join succeeds when all nodes see the new member, and it has quorum, connected
+    links, a writable /etc/pve, a certificate and a working SSH login. An
+    interrupted join is resumed.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.join pve02 pve03 --plan
-      fab cluster.join pve04 --to pve01 --transport api --yes < password
+      pvefleet cluster.join pve02 pve03 --plan
+      pvefleet cluster.join pve04 --to pve01 --transport api --yes < password
     """
     from pvefleet.joining import membership_command as membership
 
@@ -561,21 +561,21 @@ def join(c, address, to="", votes="1", transport="ssh", fingerprint="", redo_qde
     changes=True,
     names=("host",),
     help={
-        "host": "The IP address of a machine outside the cluster, Debian or Ubuntu.",
-        "install": "Install corosync-qdevice on the nodes and corosync-qnetd on that machine, where they are missing.",
+        "host": "The IP address of a Debian or Ubuntu host outside the cluster.",
+        "install": "Install corosync-qdevice on the nodes and corosync-qnetd on the host, if they are missing.",
     },
 )
 def qdevice_setup(_c, host, install=False):
-    """Give an even number of nodes one more vote.
+    """Add a QDevice vote to an even-sized cluster.
 
-    From a machine outside the cluster. Looks first whether it can: all nodes
-    online, packages, TCP port 5403, root's login from a node to that machine,
-    which must be no node or guest of the cluster. What a setup that broke off has
-    left is taken away. Done is a device that is connected on every node and
-    votes.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    The QNetd server runs on a host that is neither a node nor a guest of the
+    cluster. Checks first that all nodes are online, the packages are installed,
+    TCP port 5403 is reachable, and root can log in to the host from a node.
+    Removes leftovers of an interrupted setup. Succeeds when the QDevice is
+    connected on every node and provides its vote.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.qdevice-setup 192.0.2.9 --install --plan
+      pvefleet cluster.qdevice-setup 192.0.2.9 --install --plan
     """
     from pvefleet.joining.qdevice_command import setup
 
@@ -585,15 +585,15 @@ def qdevice_setup(_c, host, install=False):
 @fleet(
     name="qdevice-remove",
     changes=True,
-    help={"purge-host": "Also remove corosync-qnetd from its machine. Refused while another cluster uses it."},
+    help={"purge-host": "Also remove corosync-qnetd from the server. Refused while another cluster uses it."},
 )
 def qdevice_remove(c, purge_host=False):
-    """Take the QDevice out of the cluster.
+    """Remove the QDevice from the cluster.
 
-    On every node; all of them have to be online.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    All nodes must be online.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.qdevice-remove
+      pvefleet cluster.qdevice-remove
     """
     from pvefleet.joining.qdevice_command import remove
 
@@ -604,10 +604,11 @@ def qdevice_remove(c, purge_host=False):
 def qdevice_status(c):
     """Show the QDevice, its server and its vote.
 
-    Is it connected on every node, does it vote, whom does its server serve?
-    Exit codes: 0 healthy, 4 warnings, 5 critical, 11 none read, 13 not clear.
+    Shows whether the QDevice is connected on every node, whether it provides its
+    vote, and which clusters its QNetd server serves.
+    Exit codes: 0 healthy, 4 warnings, 5 critical, 11 unreachable, 13 unparsable.
 
-      fab cluster.qdevice-status
+      pvefleet cluster.qdevice-status
     """
     from pvefleet.joining.qdevice_command import status
 
@@ -618,25 +619,24 @@ def qdevice_status(c):
     follows=True,
     iterable=("accept",),
     help={
-        "answers": "A TOML file with nodes, first, links, addresses and qdevice, in place of questions.",
-        "language": "en or fr; default: as the environment says.",
-        "plan": "Ask and check, show what it would do, and end.",
-        "yes": "Do it without asking for consent.",
-        "accept": "Take a risk by name: CODE[:SUBJECT]=REASON. Repeatable.",
+        "answers": "A TOML file with nodes, first, links, addresses and qdevice, instead of questions.",
+        "language": "en or fr; default: the locale.",
+        "plan": "Ask the questions, run the pre-checks, show the plan and exit.",
+        "yes": "Run without asking for confirmation.",
+        "accept": ACCEPT_HELP,
     },
 )
 def wizard(c, accept, answers="", language="", plan=False, yes=False):
-    """Make a cluster by questions, step by step.
+    """Create a cluster interactively.
 
-    From nodes on their own: asks, checks, shows every command, then runs them one
-    after another. The nodes are those of the cluster in hosts.toml. Started again
-    after something broke off, it goes on where things stand. Each stage is a run
-    of its own: fab run.list.
-    Exit codes: 0 done, 3 refused, nothing changed, 20 stopped midway, 21 needs
-    hands.
+    Builds the cluster in hosts.toml from standalone nodes: asks questions, runs
+    the pre-checks, shows every command, and then runs the commands in order.
+    After an interruption, start the wizard again to continue. Each stage is a
+    separate run; see pvefleet run.list.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.wizard
-      fab cluster.wizard --answers prod.toml --language fr --plan
+      pvefleet cluster.wizard
+      pvefleet cluster.wizard --answers prod.toml --language fr --plan
     """
     from pvefleet.app.change import ChangeOptions
     from pvefleet.wizards.cluster_command import wizard as lead
@@ -647,15 +647,15 @@ def wizard(c, accept, answers="", language="", plan=False, yes=False):
 
 @fleet(reads=True, local=True)
 def certs(c):
-    """Show every node's certificates.
+    """Show the certificates of each node.
 
-    Issuer, names, days left, which one pveproxy serves, the fingerprint for a
-    join. Reads the files with the node's own openssl, and asks its pveproxy what
-    it really shows: after a renewal without a reload these differ. Findings from
-    30 days before the end, critical from 7.
-    Exit codes: 0 healthy, 4 warnings, 5 critical, 11 none read, 13 not clear.
+    Shows the issuer, names, days until expiry, the certificate that pveproxy
+    serves, and the fingerprint for a join. Reads the files with openssl and also
+    queries pveproxy: the two differ after a renewal without a reload. Warns 30
+    days before expiry; critical from 7 days.
+    Exit codes: 0 healthy, 4 warnings, 5 critical, 11 unreachable, 13 unparsable.
 
-      fab cluster.certs
+      pvefleet cluster.certs
     """
     from pvefleet.certificates.checks import certificates_report
     from pvefleet.facts.section import Section
@@ -667,18 +667,19 @@ def certs(c):
     name="renew-certs",
     names=("node",),
     changes=True,
-    help={"authority": "Begin with a new authority of the cluster: Proxmox VE never renews it. Takes all nodes."},
+    help={"authority": "Create a new cluster CA first; Proxmox VE never renews it. Requires all nodes."},
 )
 def renew_certs(c, authority=False):
     """Renew the nodes' certificates.
 
-    One after another, each proven by what its pveproxy then serves. Proxmox VE
-    does so by itself two weeks before their end. Of all, or of those named. A
-    certificate of your own (cluster.cert-set, cluster.acme-order) is not touched.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    Renews all nodes or the named nodes, one at a time, and verifies that pveproxy
+    serves the new certificate. Proxmox VE renews them automatically two weeks
+    before they expire. Custom and ACME certificates (cluster.cert-set,
+    cluster.acme-order) are not changed.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.renew-certs pve02
-      fab cluster.renew-certs --authority --plan
+      pvefleet cluster.renew-certs pve02
+      pvefleet cluster.renew-certs --authority --plan
     """
     from pvefleet.certificates.command import renew
 
@@ -689,17 +690,17 @@ def renew_certs(c, authority=False):
     name="cert-set",
     changes=True,
     targets=Targets.ONE,
-    help={"cert": "A file with the certificate and those behind it, PEM.", "key": "The file with its private key."},
+    help={"cert": "The PEM file with the certificate chain.", "key": "The PEM file with the private key."},
 )
 def cert_set(c, cert, key):
-    """Let a node serve a certificate of your own.
+    """Install a custom certificate on a node.
 
-    Its pveproxy, in place of the cluster's. The key is proven to be the
-    certificate's first, goes to the node through a pipe, and is kept in /etc/pve
-    alone.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    pveproxy then serves it instead of the certificate from the cluster CA. The
+    key must match the certificate; it is sent through a pipe and stored only in
+    /etc/pve.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.cert-set pve01 --cert pve01.pem --key pve01.key
+      pvefleet cluster.cert-set pve01 --cert pve01.pem --key pve01.key
     """
     from pvefleet.certificates.command import set_certificate
 
@@ -708,12 +709,13 @@ def cert_set(c, cert, key):
 
 @fleet(name="cert-delete", changes=True, targets=Targets.ONE)
 def cert_delete(c):
-    """Let a node serve its own certificate again.
+    """Remove a node's custom certificate.
 
-    fab run.undo brings the other one back.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    pveproxy serves the certificate from the cluster CA again. To restore the
+    custom certificate, use pvefleet run.undo.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.cert-delete pve01
+      pvefleet cluster.cert-delete pve01
     """
     from pvefleet.certificates.custom_certificate import DeleteCertificate
 
@@ -725,10 +727,10 @@ def cert_delete(c):
 def acme_status(c):
     """Show ACME accounts, plugins and orders.
 
-    What each node orders with them, and how that ended the last time.
-    Exit codes: 0 healthy, 4 warnings, 5 critical, 11 none read, 13 not clear.
+    Shows the domains of each node and the result of its last order.
+    Exit codes: 0 healthy, 4 warnings, 5 critical, 11 unreachable, 13 unparsable.
 
-      fab cluster.acme-status
+      pvefleet cluster.acme-status
     """
     from pvefleet.certificates.acme_checks import acme_report
     from pvefleet.facts.section import Section
@@ -741,22 +743,22 @@ def acme_status(c):
     changes=True,
     names=("contact",),
     help={
-        "contact": "Your mail address.",
-        "directory": "staging (for trying), production, or the address of another authority's directory.",
-        "account": "The account's name in the cluster; default: staging, or default for the one that counts.",
-        "eab": "A file with the key id and the key that some authorities ask for, a line each.",
+        "contact": "Your email address.",
+        "directory": "staging (for tests), production, or the directory URL of another CA.",
+        "account": "The account name; default: 'staging' for the staging directory, otherwise 'default'.",
+        "eab": "A file with the External Account Binding key ID and key, one per line. Some CAs require it.",
     },
 )
 def acme_register(_c, contact, directory="staging", account="", eab=""):
-    """Register an account at an ACME authority.
+    """Register an ACME account for the cluster.
 
-    For the cluster, agreeing to the authority's terms of service. Begin at Let's
-    Encrypt's staging directory: its certificates are not trusted, and failures
-    there cost nothing.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    This accepts the CA's terms of service. Start with the Let's Encrypt staging
+    directory: its certificates are not trusted, but failures do not count against
+    the production rate limits.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.acme-register admin@example.com
-      fab cluster.acme-register admin@example.com --directory production
+      pvefleet cluster.acme-register admin@example.com
+      pvefleet cluster.acme-register admin@example.com --directory production
     """
     from pvefleet.certificates.command import register
 
@@ -768,19 +770,19 @@ def acme_register(_c, contact, directory="staging", account="", eab=""):
     changes=True,
     names=("plugin",),
     help={
-        "plugin": "Its name in the cluster.",
+        "plugin": "The plugin ID.",
         "api": "The DNS provider, as Proxmox VE names it: cf, ovh, gandi_livedns, nsupdate.",
-        "data": "A file with the provider's settings, KEY=VALUE a line. Never shown or journalled.",
-        "delay": "Seconds until everybody sees a new DNS record.",
+        "data": "A file with the provider's settings, one KEY=VALUE per line. Never shown or logged.",
+        "delay": "Seconds to wait for a new DNS record to propagate.",
     },
 )
 def acme_plugin(_c, plugin, api, data, delay="30"):
-    """Add a way to prove domains by DNS.
+    """Add an ACME DNS challenge plugin.
 
-    For names that port 80 of the node does not answer for, and for wildcards.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    Required for wildcards, and for domains that do not reach port 80 of the node.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.acme-plugin cloudflare --api cf --data cf.env
+      pvefleet cluster.acme-plugin cloudflare --api cf --data cf.env
     """
     from pvefleet.certificates.command import plugin as meant
 
@@ -793,19 +795,20 @@ def acme_plugin(_c, plugin, api, data, delay="30"):
     targets=Targets.ONE,
     iterable=("domain",),
     help={
-        "domain": "NAME, proven by the node's port 80, or NAME=PLUGIN. Repeatable; default: what the node is set to.",
-        "account": "With which account; default: what the node is set to.",
+        "domain": "NAME (HTTP challenge on port 80) or NAME=PLUGIN (DNS). Repeatable; default: the node's domains.",
+        "account": "The ACME account; default: the account configured on the node.",
     },
 )
 def acme_order(c, domain, account=""):
-    """Order a node's certificate by ACME.
+    """Order an ACME certificate for a node.
 
-    Done is when its pveproxy serves it; it is then renewed by itself. An order
-    that counts and was never tried at the staging directory has to be accepted.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    Succeeds when pveproxy serves the certificate; Proxmox VE then renews it
+    automatically. A production order that was never tested against the staging
+    directory requires --accept.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.acme-order pve01 --account staging --domain pve.example.com
-      fab cluster.acme-order pve01 --account default
+      pvefleet cluster.acme-order pve01 --account staging --domain pve.example.com
+      pvefleet cluster.acme-order pve01 --account default
     """
     from pvefleet.certificates.command import order
 
@@ -816,38 +819,39 @@ def acme_order(c, domain, account=""):
     names=("node",),
     local=True,
     help={
-        "to": "Also fetch the backups into a new folder in this one; never inside the checkout.",
-        "with-secrets": "Fetch the keys as well, encrypted with a passphrase that is asked for.",
+        "to": "Also download the backups to a new subdirectory of this directory, outside pvefleet's source tree.",
+        "with-secrets": "Also download the private keys, encrypted with a passphrase that you are asked for.",
     },
 )
 def backup(c, to="", with_secrets=False):
-    """Back up every node's configuration.
+    """Back up the configuration of each node.
 
-    On the node itself: /etc/pve, its database, corosync, network. Ten stay. Works
-    without quorum and with pmxcfs dead. A change of corosync.conf, certificates
-    or who is in the cluster begins with one. What is fetched with --to has no
-    private key in it, unless --with-secrets asks for them. A file RESTORE in each
-    says how to put things back.
-    Exit codes: 0 done, 3 refused, 11 no node was reached, 20 some have none.
+    Saves /etc/pve, the pmxcfs database, and the corosync and network
+    configuration on the node itself, and keeps the last ten backups. Works
+    without quorum or pmxcfs. A backup is also made before each change to
+    corosync.conf, certificates or membership. Downloads (--to) contain no private
+    keys unless you add --with-secrets. Each backup has instructions in its
+    RESTORE file.
+    Exit codes: 0 done, 3 refused, 11 no node reachable, 20 failed on some nodes.
 
-      fab cluster.backup
-      fab cluster.backup --to ~/pve-backups --with-secrets
+      pvefleet cluster.backup
+      pvefleet cluster.backup --to ~/pve-backups --with-secrets
     """
     from pvefleet.status.backup_command import backup as keep
 
     return keep(c.fleet, to=to, with_secrets=with_secrets)
 
 
-@fleet(changes=True, help={"stop-rest": "Stop guests that do not shut down in their time."})
+@fleet(changes=True, help={"stop-rest": "Hard-stop guests that do not shut down within their timeout."})
 def shutdown(c, stop_rest=False):
-    """Shut every guest down, then every node.
+    """Shut down all guests, then all nodes.
 
-    HA is disarmed first. Guests go in the reverse of their startup order, nodes
-    with Ceph's monitors late, the one that this runs on last. cluster.start knows
-    what has run.
-    Exit codes: 0 done, 3 refused, 20 stopped (run.resume), 21 needs hands.
+    Disarms HA first. Guests shut down in reverse startup order. Nodes with Ceph
+    monitors follow the other nodes, and the node that runs this command is last.
+    Records the running guests for cluster.start.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
-      fab cluster.shutdown --plan
+      pvefleet cluster.shutdown --plan
     """
     from pvefleet.drain.site_command import shutdown as meant
 
@@ -858,20 +862,21 @@ def shutdown(c, stop_rest=False):
     follows=True,
     iterable=("accept",),
     help={
-        "wait": "Minutes for which nodes are waited for that do not answer.",
-        "plan": "Only show what would be done.",
-        "yes": "Do it without asking for consent.",
-        "accept": "Take a risk by name: CODE[:SUBJECT]=REASON. Repeatable.",
+        "wait": "Minutes to wait for unreachable nodes.",
+        "plan": "Show the plan and exit.",
+        "yes": "Run without asking for confirmation.",
+        "accept": ACCEPT_HELP,
     },
 )
 def start(c, accept, wait="30", plan=False, yes=False):
-    """Start what ran before cluster.shutdown.
+    """Start the cluster after cluster.shutdown.
 
-    Switches the nodes on where hosts.toml has their BMCs, else says which ones to
-    switch on; then quorum, Ceph, guests in startup order, HA.
-    Exit codes: 0 done, 3 refused, 20 some does not run, 21 needs hands.
+    Powers on the nodes that have a BMC in hosts.toml and lists the others for you
+    to power on. Then waits for quorum and Ceph, starts the previously running
+    guests in startup order, and arms HA.
+    Exit codes: 0 done, 3 refused, 20 not all started, 21 manual intervention.
 
-      fab cluster.start
+      pvefleet cluster.start
     """
     from pvefleet.app.change import ChangeOptions
     from pvefleet.drain.site_command import start as meant

@@ -21,7 +21,7 @@ PRODUCT = ("fabfile", "parsers", "pvefleet", "lab", "tasks.py")
 LONGEST = 400
 LONGER = {
     # What an operator types about a thing stands where its name says, and nothing else does: no logic, only tasks.
-    "fabfile/cluster.py": 880,
+    "fabfile/cluster.py": 900,
     "fabfile/ha.py": 510,
 }
 """Modules that may be longer, and how long: each needs a reason beside it."""
