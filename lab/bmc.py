@@ -82,7 +82,7 @@ class BmcService:
             LabError: there is no such fault.
         """
         if fault not in BMC_FAULTS:
-            raise LabError(f"a BMC can be {', '.join(BMC_FAULTS)}, not {fault!r}")
+            raise LabError(f"unknown BMC fault {fault!r}; choose from {', '.join(BMC_FAULTS)}")
         self._faults[node] = fault
 
     def _handler(self, node: str) -> type[BaseHTTPRequestHandler]:

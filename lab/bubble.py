@@ -109,7 +109,7 @@ def _build(config: dict[str, Any], folder: StateDir, spec: LabSpec, ended: threa
     if not spec.blank:
         formation.configure(site)
     held = staging.hold_back(site) if spec.nodes > SMALL and not spec.blank else ()
-    say(progress=f"{spec.nodes} disks and the switch are made")
+    say(progress=f"created {spec.nodes} disks and the network switch")
     operations: dict[str, Callable[..., Any]] = {
         **site.operations(),
         "settle": partial(formation.wait_ready, site),
@@ -130,22 +130,22 @@ def _build(config: dict[str, Any], folder: StateDir, spec: LabSpec, ended: threa
     if not spec.blank:
         say(progress="the cluster has formed: quorate, all links connected, /etc/pve writable")
         made = guests.create(site)
-        say(progress=f"{made} guests are made")
-        more = {samples_replication.make: "have a replica"}
+        say(progress=f"created {made} guests")
+        more = {samples_replication.make: "guests with a replica"}
         if spec.protects:
-            more[protection.protect] = "are under HA"
+            more[protection.protect] = "guests managed by HA"
         # Both wait for other nodes most of the time.
         with ThreadPoolExecutor() as pool:
             for count, what in zip(pool.map(lambda make: make(site), more), more.values(), strict=True):
                 if count:
-                    say(progress=f"{count} of them {what}")
+                    say(progress=f"{what}: {count}")
 
 
 def _form(site: Site, held: tuple[str, ...], say: Any, *, limit: float) -> None:
     """Wait until the nodes are what they should become; `held` are the units of a start in two stages."""
     if held:
         staging.bring_up(site, held, _membership, limit=limit)
-        say(progress="corosync is whole; the cluster file system is on every node")
+        say(progress="all nodes are corosync members and run pmxcfs")
     formation.wait_ready(site, limit=limit)
 
 

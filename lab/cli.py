@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import inspect
 import math
+import shlex
 import sys
 import textwrap
 import time
@@ -17,6 +18,7 @@ from invoke.exceptions import Exit
 
 from lab.client import Lab
 from lab.errors import LabError
+from lab.program import LAB_PROGRAM, OPERATOR_PROGRAM
 from lab.spec import BMC_FAULTS, OUTSIDE_PORT
 
 DEFAULT_STATE = ".lab"
@@ -38,23 +40,23 @@ def _explained(body: _Body) -> _Body:
 
 
 _HELP = {
-    "nodes": "how many, 2 to 32",
-    "pve": "the Proxmox VE release that is emulated: 9.2, 9.0, 8, or mixed (9.2 on the last node, else 8)",
-    "blank": "leave the nodes alone, without a cluster",
-    "guests": "how many sample guests",
-    "ha": "leave the sample guests out of HA: nothing fences a node",
-    "token": "corosync's token timeout in ms; 1000 unless given, more from 9 nodes on",
-    "block": "127.BLOCK.1.N:2222 leads to node N over link 0, the next block over link 1",
-    "state": "the lab's folder",
-    "node": "a node's name",
-    "link": "0 or 1; both unless given",
-    "outside": "the way from this machine instead of the cables",
-    "sides": "names joined by commas, sides parted by slashes",
-    "action": "status, on or off; or what is wrong with it: hang, deny, lie, ok",
-    "seconds": "how much its date is ahead, or behind if negative",
-    "package": "a Debian package's name",
-    "milliseconds": "the round trip that its ping shows",
-    "delay": "seconds that each status command waits; 0 ends the fault",
+    "nodes": "The number of nodes, from 2 to 32.",
+    "pve": "The Proxmox VE release to emulate: 9.2, 9.0, 8, or mixed (9.2 on the last node, 8 on the others).",
+    "blank": "Start standalone nodes, without a cluster.",
+    "guests": "The number of sample guests.",
+    "ha": "Add sample guests to HA (the default). With --no-ha, no node is fenced.",
+    "token": "The corosync token timeout in ms; default: 1000, or more with 9 or more nodes.",
+    "block": "The address block: node N is at 127.BLOCK.1.N:2222 on link 0, and in the next block on link 1.",
+    "state": "The lab's directory.",
+    "node": "The node name.",
+    "link": "The link number, 0 or 1; default: both.",
+    "outside": "Act on the connection from this workstation instead of the links between the nodes.",
+    "sides": "Groups of nodes: commas separate nodes, and slashes separate groups.",
+    "action": "status, on or off; a fault (hang, deny or lie); or ok to clear the fault.",
+    "seconds": "The clock offset; negative for a clock that is behind.",
+    "package": "The Debian package; default: corosync-qdevice.",
+    "milliseconds": "The round-trip time that ping reports.",
+    "delay": "Seconds that each status command waits; default: 5. 0 clears the fault.",
 }
 
 
@@ -67,16 +69,16 @@ def _number(text: str, option: str) -> int:
     try:
         return int(text)
     except ValueError as error:
-        raise LabError(f"{option} takes a number, not {text!r}") from error
+        raise LabError(f"{option} must be a number, not {text!r}") from error
 
 
 def _decimal(text: str, option: str) -> float:
     try:
         number = float(text)
     except ValueError as error:
-        raise LabError(f"{option} takes a number, not {text!r}") from error
+        raise LabError(f"{option} must be a number, not {text!r}") from error
     if not math.isfinite(number):
-        raise LabError(f"{option} takes a number, not {text!r}")
+        raise LabError(f"{option} must be a number, not {text!r}")
     return number
 
 
@@ -96,8 +98,10 @@ def up(
     ha: bool = True,
     state: str = DEFAULT_STATE,
 ) -> None:
-    """
-    Start a lab: real sshd and corosync, emulated Proxmox VE commands, no root needed.
+    """Start a lab cluster on this workstation.
+
+    sshd and corosync are real; the Proxmox VE commands are emulated. Does not
+    require root.
     """
     began = time.monotonic()
 
@@ -116,22 +120,19 @@ def up(
         report=report,
     )
     report(f"ready: {lab.names[0]} to {lab.names[-1]}, inventory {state}/hosts.toml")
+    print(f"next: PVEFLEET_HOSTS={shlex.quote(f'{state}/hosts.toml')} {OPERATOR_PROGRAM} cluster.status")
 
 
 @_lab_task
 def down(_c: Context, state: str = DEFAULT_STATE) -> None:
-    """
-    End the lab; nothing of it is left but its folder.
-    """
+    """Stop the lab; only its directory remains."""
     Lab.attach(Path(state)).down()
-    print("the lab is gone")
+    print("the lab is stopped")
 
 
 @_lab_task
 def status(_c: Context, state: str = DEFAULT_STATE) -> None:
-    """
-    Show the lab's nodes: power, pids, links, faults.
-    """
+    """Show the power, links and faults of nodes."""
     lab = Lab.attach(Path(state))
     now = lab.status()
     spec = lab.spec
@@ -168,46 +169,45 @@ def _faults(row: dict[str, Any]) -> list[str]:
     if row["delay"]:
         faults.append(f"slow by {row['delay']:g} s")
     if row["date_skew"]:
-        faults.append(f"date {row['date_skew']:+g} s, made up")
+        faults.append(f"date {row['date_skew']:+g} s, simulated")
     if row["ping_ms"] is not None:
-        faults.append(f"ping {row['ping_ms']:g} ms, made up")
+        faults.append(f"ping {row['ping_ms']:g} ms, simulated")
     return faults
 
 
 @_lab_task
 def execute(_c: Context, node: str, state: str = DEFAULT_STATE) -> None:
-    """
-    Run a command in a node, past SSH: inv lab.exec pve01 -- CMD. Its exit status is ours.
+    """Run a command on a node without SSH.
+
+    Give the command after --, as in: lab.exec pve01 -- pvecm status
+    The exit code is that of the command.
     """
     # Invoke keeps what follows `--` to itself.
     argv = sys.argv[sys.argv.index("--") + 1 :] if "--" in sys.argv else []
     if not argv:
-        raise LabError("no command: inv lab.exec NODE -- CMD")
+        raise LabError(f"no command was given. Usage: {LAB_PROGRAM} lab.exec NODE -- COMMAND")
     raise Exit(code=Lab.attach(Path(state)).exec_here(node, argv))
 
 
 @_lab_task
 def kill(_c: Context, node: str, state: str = DEFAULT_STATE) -> None:
-    """
-    Pull a node's plug: it falls silent, its disk stays.
-    """
+    """Cut a node's power; its disk is kept."""
     Lab.attach(Path(state)).kill(node)
-    print(f"{node} is off")
+    print(f"{node} is powered off")
 
 
 @_lab_task
 def start(_c: Context, node: str, state: str = DEFAULT_STATE) -> None:
-    """
-    Power a node on, with the disk it had.
-    """
+    """Power on a node with its existing disk."""
     Lab.attach(Path(state)).start(node)
     print(f"{node} is booting")
 
 
 @_lab_task
 def freeze(_c: Context, node: str, state: str = DEFAULT_STATE) -> None:
-    """
-    Stop every process of a node; its kernel still answers.
+    """Suspend all processes of a node.
+
+    The node's kernel still responds on the network.
     """
     Lab.attach(Path(state)).freeze(node)
     print(f"{node} is frozen")
@@ -215,96 +215,83 @@ def freeze(_c: Context, node: str, state: str = DEFAULT_STATE) -> None:
 
 @_lab_task
 def thaw(_c: Context, node: str, state: str = DEFAULT_STATE) -> None:
-    """
-    Let a frozen node run on.
-    """
+    """Resume a frozen node."""
     Lab.attach(Path(state)).thaw(node)
-    print(f"{node} runs on")
+    print(f"{node} is running again")
 
 
 @_lab_task
 def cut(_c: Context, node: str, link: str = "", outside: bool = False, state: str = DEFAULT_STATE) -> None:
-    """
-    Cut a node's cables to the others (--link N, else both), or with --outside its way from here.
-    """
+    """Disconnect a node's network links."""
     Lab.attach(Path(state)).cut(node, link=_link(link), outside=outside)
-    print(_way(node, link, outside) + " is cut")
+    print(_way(node, link, outside) + " is disconnected")
 
 
 @_lab_task
 def heal(_c: Context, node: str, link: str = "", outside: bool = False, state: str = DEFAULT_STATE) -> None:
-    """
-    Undo lab.cut.
-    """
+    """Reconnect links after lab.cut."""
     Lab.attach(Path(state)).heal(node, link=_link(link), outside=outside)
-    print(_way(node, link, outside) + " is whole")
+    print(_way(node, link, outside) + " is connected")
 
 
 def _way(node: str, link: str, outside: bool) -> str:
     which = f"link {link}" if link else "every link"
-    return f"{which} from this machine to {node}" if outside else f"{which} of {node}"
+    return f"{which} from this workstation to {node}" if outside else f"{which} of {node}"
 
 
 @_lab_task
 def partition(_c: Context, sides: str, state: str = DEFAULT_STATE) -> None:
-    """
-    Part nodes on every link: inv lab.partition pve01,pve02/pve03. Nodes not named stay together.
+    """Partition the network on all links.
+
+    For example: lab.partition pve01,pve02/pve03
+    Nodes that you do not name form one more group.
     """
     groups = [[name.strip() for name in side.split(",") if name.strip()] for side in sides.split("/")]
     lab = Lab.attach(Path(state))
     lab.partition(*groups)
-    print("parted: " + " / ".join(",".join(side) for side in lab.status()["partition"]))
+    print("partitioned: " + " / ".join(",".join(side) for side in lab.status()["partition"]))
 
 
 @_lab_task
 def join(_c: Context, state: str = DEFAULT_STATE) -> None:
-    """
-    Undo lab.partition.
-    """
+    """End a network partition."""
     Lab.attach(Path(state)).join()
-    print("all nodes hear each other again")
+    print("the network partition is removed")
 
 
 @_lab_task
 def hang(_c: Context, node: str, state: str = DEFAULT_STATE) -> None:
-    """
-    Stop a node's cluster file system: every access to /etc/pve waits.
-    """
+    """Make pmxcfs (/etc/pve) hang on a node."""
     Lab.attach(Path(state)).hang(node)
-    print(f"/etc/pve of {node} hangs")
+    print(f"/etc/pve hangs on {node}")
 
 
 @_lab_task
 def unhang(_c: Context, node: str, state: str = DEFAULT_STATE) -> None:
-    """
-    Let a hung cluster file system run on.
-    """
+    """Resume pmxcfs after lab.hang."""
     Lab.attach(Path(state)).unhang(node)
-    print(f"/etc/pve of {node} answers again")
+    print(f"/etc/pve responds again on {node}")
 
 
 @_lab_task
 def uninstall(_c: Context, node: str, package: str = "corosync-qdevice", state: str = DEFAULT_STATE) -> None:
-    """
-    Take a Debian package off a node: --package NAME, corosync-qdevice unless given.
-    """
+    """Remove a Debian package from a node."""
     Lab.attach(Path(state)).uninstall(node, package)
-    print(f"{node} is without {package}")
+    print(f"removed {package} from {node}")
 
 
 @_lab_task
 def install(_c: Context, node: str, package: str = "corosync-qdevice", state: str = DEFAULT_STATE) -> None:
-    """
-    Undo lab.uninstall.
-    """
+    """Reinstall a package after lab.uninstall."""
     Lab.attach(Path(state)).install(node, package)
-    print(f"{node} has {package} again")
+    print(f"reinstalled {package} on {node}")
 
 
 @_lab_task
 def qnetd(_c: Context, state: str = DEFAULT_STATE) -> None:
-    """
-    Start a host with a QNetd server beside the cluster, for pvecm qdevice setup; its name is qnetd.
+    """Start a QNetd server for a QDevice.
+
+    The server is a separate host named qnetd.
     """
     lab = Lab.attach(Path(state))
     address = lab.qnetd()
@@ -313,44 +300,45 @@ def qnetd(_c: Context, state: str = DEFAULT_STATE) -> None:
 
 @_lab_task
 def bmc(_c: Context, node: str, action: str = "status", state: str = DEFAULT_STATE) -> None:
-    """
-    A node's management controller: --action status, on, off; or hang, deny, lie, and ok again.
-    """
+    """Control a node's BMC or inject a BMC fault."""
     lab = Lab.attach(Path(state))
     if action not in BMC_FAULTS:
         print(f"Chassis Power is {lab.bmc(node, action)}")
         return
     lab.bmc_fault(node, action)
-    print(f"the BMC of {node} is well" if action == "ok" else f"the BMC of {node} has a fault: {action}")
+    print(f"the BMC of {node} is healthy" if action == "ok" else f"the BMC of {node} has a fault: {action}")
 
 
 @_lab_task
 def skew(_c: Context, node: str, seconds: str = "0", state: str = DEFAULT_STATE) -> None:
-    """
-    Have a node's `date` be off by --seconds S, negative for behind; without it, right again. Made up.
+    """Simulate a clock offset on a node.
+
+    Only the output of date changes. Omit --seconds to clear the offset.
     """
     Lab.attach(Path(state)).skew(node, _decimal(seconds, "--seconds"))
-    print(f"the date of {node} is off by {seconds} s: made up, its `date` alone says so")
+    print(f"date on {node} reports a simulated offset of {seconds} s")
 
 
 @_lab_task
 def latency(_c: Context, node: str, milliseconds: str = "", state: str = DEFAULT_STATE) -> None:
-    """
-    Have a node's `ping` show --milliseconds MS; without it, what is. Made up.
+    """Simulate network latency on a node.
+
+    Only the output of ping changes. Omit --milliseconds to clear the latency.
     """
     Lab.attach(Path(state)).latency(node, _decimal(milliseconds, "--milliseconds") if milliseconds else None)
-    shown = f"{milliseconds} ms: made up, its `ping` alone says so" if milliseconds else "what is"
+    shown = f"a simulated round-trip time of {milliseconds} ms" if milliseconds else "the real round-trip time"
     print(f"ping on {node} shows {shown}")
 
 
 @_lab_task
 def slow(_c: Context, node: str, delay: str = "5", state: str = DEFAULT_STATE) -> None:
-    """
-    Make a node report an overload and answer --delay S seconds late, 5 by default; 0 undoes it.
+    """Simulate an overloaded node.
+
+    The node reports a high load and responds --delay seconds late.
     """
     seconds = _decimal(delay, "--delay")
     Lab.attach(Path(state)).slow(node, seconds)
-    print(f"{node} reports an overload and answers {seconds:g} s late" if seconds else f"{node} is no longer slow")
+    print(f"{node} reports an overload and responds {seconds:g} s late" if seconds else f"{node} is no longer slow")
 
 
 def demo_task(command: Sequence[str], folder: Callable[[], Path]) -> Any:
@@ -358,7 +346,11 @@ def demo_task(command: Sequence[str], folder: Callable[[], Path]) -> Any:
 
     @_lab_task
     def demo(_c: Context) -> None:
-        """Tell a story on a lab cluster: a node dies, its guest runs on elsewhere, and both come home."""
+        """Show a failover on a local lab cluster.
+
+        Starts three emulated nodes, cuts the power of one, fails its guests over,
+        and fails them back. No real cluster is contacted.
+        """
         from lab.demo import demo as show
 
         show(command, folder() / "demo")
@@ -389,6 +381,7 @@ _TASKS = (
     slow,
 )
 ns = Collection("lab")
+ns.__doc__ = "An emulated cluster on this workstation, with fault injection."
 for _task in _TASKS:
     ns.add_task(_task)
 ns.add_task(execute, name="exec")

@@ -19,6 +19,7 @@ from lab import host, processes, rootfs
 from lab.control import Client
 from lab.errors import LabError
 from lab.launch import Bubble, Listeners, launch, open_listeners
+from lab.program import LAB_PROGRAM
 from lab.spec import LINKS, LabSpec
 from lab.state import StateDir
 
@@ -122,7 +123,7 @@ class Lab:
         """
         folder = StateDir(Path(state_dir).absolute())
         if not folder.alive():
-            raise LabError("no lab is running here: start one with `inv lab.up`")
+            raise LabError(f"no lab is running here. Start one: {LAB_PROGRAM} lab.up")
         return cls(folder, LabSpec.from_json(folder.spec_file.read_text()))
 
     @staticmethod
@@ -160,7 +161,7 @@ class Lab:
             if not self.state.wait_gone(_DOWN_SECONDS):
                 os.kill(outer, signal.SIGKILL)
                 if not self.state.wait_gone(_DOWN_SECONDS):
-                    raise LabError(f"the lab in {self.state.path} (pid {outer}) does not end")
+                    raise LabError(f"the lab in {self.state.path} (pid {outer}) did not stop")
             # A process gives up its locks an instant before it has ended.
             exited(_DOWN_SECONDS)
         if self._bubble is not None:

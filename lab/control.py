@@ -23,6 +23,7 @@ from typing import Any
 
 from lab.errors import LabError
 from lab.node import ENVIRONMENT
+from lab.program import LAB_PROGRAM
 
 _LINE_MOST = 4 << 20
 _CHUNK = 1 << 16
@@ -172,7 +173,7 @@ class Client:
             _by_short_path(self._path, connection.connect)
         except OSError as error:
             connection.close()
-            raise LabError("no lab is running here: start one with `inv lab.up`") from error
+            raise LabError(f"no lab is running here. Start one: {LAB_PROGRAM} lab.up") from error
         return connection
 
     def _converse(self, connection: socket.socket, request: dict[str, Any], streams: Sequence[int]) -> dict[str, Any]:

@@ -25,7 +25,7 @@ def written(site: Site, file: Path) -> str:
         words for the end of an error message.
     """
     file.write_text("\n".join(line for machine in site.machines.values() for line in _of(machine)) + "\n")
-    return f"what the nodes say is in {file}"
+    return f"the nodes' status and logs are in {file}"
 
 
 def _of(machine: Machine) -> list[str]:

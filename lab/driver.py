@@ -59,11 +59,11 @@ def obey(lab: Lab, words: Sequence[str]) -> None:
         LabError: there is no such order, or it has failed.
     """
     if words[0] not in ORDERS:
-        raise LabError(f"the lab has no order {words[0]}: it has {', '.join(ORDERS)}")
+        raise LabError(f"unknown lab action {words[0]}; choose from {', '.join(ORDERS)}")
     try:
         ORDERS[words[0]](lab, *words[1:])
     except (TypeError, ValueError) as error:
-        raise LabError(f"{' '.join(words)}: not the words for it: {error}") from error
+        raise LabError(f"invalid arguments in the lab action {' '.join(words)!r}: {error}") from error
 
 
 def _answer(error: LabError | None = None) -> None:

@@ -10,6 +10,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from lab.errors import LabError
+from lab.program import INSTALL_MFUSEPY
 
 SEARCH_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _SYSCTL = Path("/proc/sys")
@@ -29,7 +30,7 @@ def tool(name: str, package: str) -> str:
     """
     found = shutil.which(name, path=f"{os.environ.get('PATH', '')}:{SEARCH_PATH}")
     if found is None:
-        raise LabError(f"{name} is missing: install it with `apt install {package}`")
+        raise LabError(f"{name} is not installed. Install it: apt install {package}")
     return found
 
 
@@ -50,7 +51,7 @@ def check() -> None:
         LabError: something is missing or denied; the message says what to do.
     """
     if find_spec("mfusepy") is None:
-        raise LabError("mfusepy is missing: in a checkout, pipx install --force '.[lab]'")
+        raise LabError(f"the lab requires the Python package mfusepy. Install it: {INSTALL_MFUSEPY}")
     unshare = tool("unshare", "util-linux")
     tool("nsenter", "util-linux")
     if not is_root():
@@ -64,8 +65,8 @@ def _check_user_namespace(unshare: str) -> None:
     for name in ("subuid", "subgid"):
         if not _has_range(Path("/etc") / name, user):
             raise LabError(
-                f"{user} has no range in /etc/{name}: "
-                f"`sudo usermod --add-subuids 100000-165535 --add-subgids 100000-165535 {user}`, {_AS_ROOT}"
+                f"{user} has no subordinate ID range in /etc/{name}. "
+                f"Run `sudo usermod --add-subuids 100000-165535 --add-subgids 100000-165535 {user}`, {_AS_ROOT}"
             )
     trial = [unshare, *user_namespace(), "--net", "--mount", "--pid", "--fork", "--mount-proc", "--", "true"]
     done = subprocess.run(trial, capture_output=True, text=True, timeout=30, check=False)
@@ -80,11 +81,11 @@ def _check_user_namespace(unshare: str) -> None:
         if path.exists() and path.read_text().strip() == denied:
             value = {"user/max_user_namespaces": "10000"}.get(key, "0" if denied == "1" else "1")
             raise LabError(
-                f"this machine denies ordinary users their namespaces: "
-                f"`sudo sysctl -w {key.replace('/', '.')}={value}`, {_AS_ROOT}"
+                f"unprivileged user namespaces are disabled on this host. "
+                f"Run `sudo sysctl -w {key.replace('/', '.')}={value}`, {_AS_ROOT}"
             )
     reason = (done.stderr.strip().splitlines() or ["no reason given"])[-1]
-    raise LabError(f"namespaces are denied here ({reason}): {_AS_ROOT}, on a machine rather than in a container")
+    raise LabError(f"cannot create namespaces ({reason}). Use a host or VM instead of a container, {_AS_ROOT}")
 
 
 def _has_range(path: Path, user: str) -> bool:
@@ -98,6 +99,6 @@ def _has_range(path: Path, user: str) -> bool:
 def _check_fuse() -> None:
     device = Path("/dev/fuse")
     if not device.exists():
-        raise LabError("/dev/fuse is missing: `sudo modprobe fuse`")
+        raise LabError("/dev/fuse does not exist. Load the kernel module: sudo modprobe fuse")
     if not os.access(device, os.R_OK | os.W_OK):
-        raise LabError(f"/dev/fuse is not open to you: `sudo chmod 666 {device}`, as Debian has it, {_AS_ROOT}")
+        raise LabError(f"cannot open /dev/fuse. Run `sudo chmod 666 {device}` (Debian's default mode), {_AS_ROOT}")

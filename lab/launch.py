@@ -61,8 +61,8 @@ def open_listeners(spec: LabSpec) -> Listeners:
                     listener.bind((address, port))
                 except OSError as error:
                     raise LabError(
-                        f"{address}:{port} is taken ({error.strerror}): end the lab that has it, or choose another "
-                        "--block"
+                        f"cannot listen on {address}:{port} ({error.strerror}). Stop the lab that uses this address, "
+                        "or choose another --block"
                     ) from error
                 listener.listen(128)
                 listeners.append((node.name, link, listener))
@@ -85,7 +85,7 @@ def free_block(first: int) -> int:
         for _, _, listener in listeners:
             listener.close()
         return block
-    raise LabError(f"no address block from {first} on is free")
+    raise LabError(f"no free address block at or above {first}")
 
 
 def _keep(block: int) -> bool:
@@ -158,4 +158,4 @@ def _follow(read_end: int, folder: StateDir, report: Callable[[str], None]) -> N
                 return
             report(message["progress"])
     said = folder.log.read_text(errors="replace").strip().splitlines()
-    raise LabError(f"the lab did not come up: {said[-1] if said else 'it said nothing'}")
+    raise LabError(f"the lab did not come up: {said[-1] if said else 'no error message was logged'}")

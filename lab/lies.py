@@ -49,9 +49,9 @@ def tell(root: Path, lies: Lies) -> None:
         LabError: a value is out of range.
     """
     if abs(lies.date_skew) > _FARTHEST:
-        raise LabError(f"a date is off by at most ten years, not {lies.date_skew:g} s")
+        raise LabError(f"the clock offset must be at most ten years, not {lies.date_skew:g} s")
     if lies.ping_ms is not None and not 0 <= lies.ping_ms <= _SLOWEST:
-        raise LabError(f"a round trip takes 0 to {_SLOWEST:g} ms, not {lies.ping_ms:g}")
+        raise LabError(f"the round-trip time must be between 0 and {_SLOWEST:g} ms, not {lies.ping_ms:g}")
     settings = {**_settings(root), "date_skew": lies.date_skew, "ping_ms": lies.ping_ms}
     _replace(root / _SETTINGS, json.dumps(settings) + "\n", 0o644)
     _stand_in(root / "usr/bin/date", wanted=lies.date_skew != 0)

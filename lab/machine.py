@@ -14,6 +14,7 @@ from pathlib import Path
 from lab import host, mounts, processes
 from lab.errors import LabError, TimedOut
 from lab.node import ENVIRONMENT
+from lab.program import LAB_PROGRAM
 from lab.spec import NodeSpec
 from lab.switch import Switch
 
@@ -65,7 +66,7 @@ class Machine:
             LabError: it is off.
         """
         if self.state == "off" or self._init is None:
-            raise LabError(f"{self.spec.name} is off: start it with `inv lab.start {self.spec.name}`")
+            raise LabError(f"{self.spec.name} is powered off. Start it: {LAB_PROGRAM} lab.start {self.spec.name}")
         return self._init
 
     @property
@@ -114,7 +115,7 @@ class Machine:
         """
         with self._changing:
             if self.state != "off":
-                raise LabError(f"{self.spec.name} is {self.state} already")
+                raise LabError(f"{self.spec.name} is already {self.state}")
             namespaces = ["--net", "--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child"]
             argv = [sys.executable, "-S", "-m", "lab.node", self.spec.name, str(self.spec.id), str(self._last_id)]
             shell = subprocess.Popen(
@@ -220,7 +221,7 @@ class Machine:
                     _signal(process.pid, signal.SIGSTOP)
                     stopped.add(process.pid)
                 time.sleep(0.002)
-            raise LabError(f"{self.spec.name} could not be frozen: new processes came up without end")
+            raise LabError(f"cannot freeze {self.spec.name}: new processes keep starting")
 
     def thaw(self) -> None:
         """Let every process of a frozen machine run on, but for what ``hang`` has stopped."""
@@ -241,7 +242,7 @@ class Machine:
         with self._changing:
             found = {process.pid for process in processes.members(self.init) if "pmxcfs" in process.command}
             if not found:
-                raise LabError(f"no pmxcfs runs on {self.spec.name}")
+                raise LabError(f"pmxcfs is not running on {self.spec.name}")
             for pid in found:
                 _signal(pid, signal.SIGSTOP)
             self._hung = found
@@ -263,7 +264,7 @@ class Machine:
             LabError: it is off or frozen.
         """
         if self.state == "frozen":
-            raise LabError(f"{self.spec.name} is frozen: thaw it with `inv lab.thaw {self.spec.name}`")
+            raise LabError(f"{self.spec.name} is frozen. Resume it: {LAB_PROGRAM} lab.thaw {self.spec.name}")
         nsenter = [host.tool("nsenter", "util-linux"), "--target", str(self.init)]
         # All but cgroup and user: the first is refused without root, the second is ours already.
         return [*nsenter, "--mount", "--uts", "--ipc", "--net", "--pid", "--root", "--wd", "--", *argv]

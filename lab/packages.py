@@ -57,7 +57,7 @@ def _mark(root: Path, package: str, old: str, new: str) -> None:
     before, entry = file.read_text(), f"Package: {package}\nStatus: "
     after = before.replace(f"{entry}{old}\n", f"{entry}{new}\n")
     if after == before:
-        raise LabError(f"{package} is not {'installed' if old == _INSTALLED else 'missing'} there")
+        raise LabError(f"{package} is {'not' if old == _INSTALLED else 'already'} installed on this node")
     file.write_text(after)
 
 

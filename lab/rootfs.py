@@ -87,7 +87,7 @@ def ensure(suite: str, cache: Path, report: Callable[[str], None] = lambda _line
         if place.is_dir():
             return place
         mmdebstrap = host.tool("mmdebstrap", "mmdebstrap")
-        report(f"making the root file system (Debian {suite}), once, about half a minute")
+        report(f"building the root file system (Debian {suite}); first start only, about 30 s")
         building = Path(tempfile.mkdtemp(prefix=f"{place.name}.build-", dir=cache))
         # mmdebstrap's own files stand in the system's folder: its user may not enter our home.
         scratch = Path(tempfile.mkdtemp(prefix=f"{place.name}.build-"))
@@ -159,7 +159,7 @@ def _build(mmdebstrap: str, suite: str, target: Path, scratch: Path, lock: int, 
     if codes != (0, 0):
         said = [line for line in log.read_text(errors="replace").splitlines() if line.strip()]
         errors = [line for line in said if line.startswith(("E:", "Err:"))] or said[-1:] or ["no message"]
-        raise LabError(f"mmdebstrap failed: {errors[0].strip()} (all of it: {log})")
+        raise LabError(f"mmdebstrap failed: {errors[0].strip()} (full log: {log})")
 
 
 @contextmanager

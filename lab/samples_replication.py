@@ -118,4 +118,4 @@ def _run(machine: Machine, lines: list[str]) -> None:
     done = machine.run(["sh", "-ec", "\n".join(lines)], timeout=_SECONDS)
     if done.returncode != 0:
         said = done.stderr.decode(errors="replace").strip()
-        raise LabError(f"the sample of replication failed on {machine.spec.name}: {said}")
+        raise LabError(f"cannot create the sample replication jobs on {machine.spec.name}: {said}")

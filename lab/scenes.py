@@ -52,10 +52,10 @@ def shell(lab: Lab, node: str, text: str, *words: str, stdin: str = "", seconds:
     try:
         code, out, err = lab.exec(node, ["sh", "-c", text, "sh", *words], stdin=stdin.encode(), timeout=seconds)
     except TimeoutError:
-        raise LabError(f"on {node}, this did not end within {seconds:g} s: {text}") from None
+        raise LabError(f"command timed out after {seconds:g} s on {node}: {text}") from None
     if code:
         said = (err or out).decode(errors="replace").strip().splitlines() or [f"exit status {code}"]
-        raise LabError(f"on {node}, this has failed: {text.strip().splitlines()[-1]}: {said[-1]}")
+        raise LabError(f"command failed on {node}: {text.strip().splitlines()[-1]}: {said[-1]}")
     return out.decode(errors="replace")
 
 
@@ -133,7 +133,7 @@ def power_on(lab: Lab, *nodes: str) -> None:
     end = time.monotonic() + _SECONDS
     while on := [node for node in nodes if _row(lab, node)["state"] != "off"]:
         if time.monotonic() > end:
-            raise LabError(f"still on: {', '.join(on)}")
+            raise LabError(f"nodes are still powered on: {', '.join(on)}")
         time.sleep(0.2)
     for node in nodes:
         lab.start(node)

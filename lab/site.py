@@ -104,7 +104,7 @@ class Site:
         if self.qnetd is not None and name == self.qnetd.spec.name:
             return self.qnetd
         if name not in self.machines:
-            raise LabError(f"the lab has no node {name!r}: it has {', '.join(self.machines)}")
+            raise LabError(f"the lab has no node {name!r}; its nodes are {', '.join(self.machines)}")
         return self.machines[name]
 
     def enter(self, node: str, argv: Sequence[str]) -> list[str]:
@@ -170,7 +170,7 @@ class Site:
         """
         machine = self.machine(node)
         if action not in ("status", "on", "off"):
-            raise LabError(f"a BMC does status, on, off, not {action!r}")
+            raise LabError(f"unknown BMC action {action!r}; choose from status, on, off")
         with self.changing:
             power = "off" if machine.state == "off" else "on"
             if action != "status" and action != power:

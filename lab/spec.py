@@ -98,11 +98,11 @@ class LabSpec:
         if not MIN_NODES <= self.nodes <= MAX_NODES:
             raise LabError(f"a lab has {MIN_NODES} to {MAX_NODES} nodes, not {self.nodes}")
         if self.pve not in RELEASES:
-            raise LabError(f"no Proxmox VE {self.pve} in the lab; there are {', '.join(RELEASES)}")
+            raise LabError(f"the lab cannot emulate Proxmox VE {self.pve}; choose from {', '.join(RELEASES)}")
         if not 0 <= self.guests <= 500:
             raise LabError(f"a lab has 0 to 500 sample guests, not {self.guests}")
         if not 300 <= self.token_ms <= 60000:
-            raise LabError(f"token is 300 to 60000 ms, not {self.token}")
+            raise LabError(f"the token timeout must be between 300 and 60000 ms, not {self.token}")
         if not MIN_BLOCK <= self.block <= MAX_BLOCK:
             raise LabError(
                 f"the address block is {MIN_BLOCK} to {MAX_BLOCK} (127.BLOCK.1.N and the next), not {self.block}"
@@ -112,10 +112,10 @@ class LabSpec:
         # JSON has lists.
         object.__setattr__(self, "names", tuple(self.names))
         if self.names and len(set(self.names) - {QNETD, "rootfs"}) != self.nodes:
-            raise LabError(f"{self.nodes} nodes need as many names, and none is {QNETD} or rootfs")
+            raise LabError(f"{self.nodes} nodes need {self.nodes} different names, other than {QNETD} and rootfs")
         for name in (*self.names, self.cluster):
             if not re.fullmatch("[A-Za-z0-9][A-Za-z0-9_-]{0,62}", name):
-                raise LabError(f"a name has letters, digits and dashes, not {name!r}")
+                raise LabError(f"invalid name {name!r}: use only letters, digits and dashes")
         if not 1 <= self.links <= len(LINKS):
             raise LabError(f"corosync has 1 or {len(LINKS)} links in a lab, not {self.links}")
 

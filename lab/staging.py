@@ -90,4 +90,4 @@ def _start(machine: Machine, units: Sequence[str], *, now: bool = True) -> None:
     done = machine.run(["systemctl", "enable", *(["--now"] if now else []), *units], timeout=_START_SECONDS)
     if done.returncode != 0:
         said = done.stderr.decode(errors="replace").strip()
-        raise LabError(f"{machine.spec.name} does not start {', '.join(units)}: {said}")
+        raise LabError(f"cannot start {', '.join(units)} on {machine.spec.name}: {said}")

@@ -180,7 +180,7 @@ def _mfusepy() -> Path:
     """The file of mfusepy; not imported, as that needs libfuse, which only the nodes have."""
     found = importlib.util.find_spec("mfusepy")
     if found is None or found.origin is None:
-        raise ModuleNotFoundError("mfusepy is missing: `make setup`, or the extra [lab], installs it", name="mfusepy")
+        raise ModuleNotFoundError("the lab requires the Python package mfusepy", name="mfusepy")
     return Path(found.origin)
 
 
