@@ -28,7 +28,7 @@ def task_missing() -> str:
 def main() -> None:
     """Run Fabric, or refuse."""
     if meant := task_missing():
-        sys.stderr.write(f"error: a command for nodes needs its task\n  hint: {meant}\n")
+        sys.stderr.write(f"error: a command after -- requires cluster.exec\n  hint: {meant}\n")
         sys.exit(2)
     program.run()
 

@@ -8,7 +8,7 @@ from pathlib import Path
 def main() -> None:
     """Find what is in the file, and run the command line."""
     if sys.version_info < (3, 11):  # noqa: UP036
-        os.write(2, f"error: pvefleet needs Python 3.11 or newer, and this is {sys.version.split()[0]}\n".encode())
+        os.write(2, f"error: pvefleet requires Python 3.11 or newer, but this is {sys.version.split()[0]}\n".encode())
         sys.exit(2)
     # Modules are loaded when they are needed: by then the file may have been replaced, or its USB stick pulled.
     held = os.memfd_create("pvefleet.pyz")

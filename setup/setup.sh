@@ -84,15 +84,15 @@ venv_is_sound() {
 make_venv() {
   local python
   if ! venv_is_sound; then
-    [[ ! -e $venv || -e $venv/pyvenv.cfg ]] || fail "$venv is there, but is no virtual environment: move it away"
-    python=$(find_python "$can_make_venvs") || fail "no Python 3.11 or newer with venv; install one, or name it: PYTHON=/path/to/python3 make setup"
-    say "making $venv with $("$python" --version)"
+    [[ ! -e $venv || -e $venv/pyvenv.cfg ]] || fail "$venv exists but is not a virtual environment; move or remove it"
+    python=$(find_python "$can_make_venvs") || fail "Python 3.11 or newer with venv was not found; install it, or give its path: PYTHON=/path/to/python3 make setup"
+    say "creating $venv with $("$python" --version)"
     "$python" -m venv --clear "$venv"
   fi
   say "installing $lock into $venv"
   # Wheels only: nothing is compiled or executed while installing. Hashes decide, whichever index or folder answers.
   PIP_USER=0 PIP_REQUIRE_VIRTUALENV=0 "$venv/bin/python" -m pip install -qq --disable-pip-version-check --no-input \
-    --require-hashes --only-binary :all: -r "$lock" || fail "pip could not install $lock (its last lines above say why)"
+    --require-hashes --only-binary :all: -r "$lock" || fail "pip could not install $lock; see its output above"
   sha256sum "$lock" >"$venv/.installed"
 }
 
@@ -101,9 +101,9 @@ if ((${#missing[@]})); then
   if ((EUID == 0)) && command -v apt-get >/dev/null; then
     apt_install "${missing[@]}"
   elif [[ ${missing[0]} == python3* ]]; then
-    fail "needs Python 3.11 or newer with venv (here: $(python3 --version 2>&1 || true)); as root: apt-get install ${missing[*]}"
+    fail "Python 3.11 or newer with venv is required (found: $(python3 --version 2>&1 || true)); run as root: apt-get install ${missing[*]}"
   else
-    say "the lab (make test, make demo) also needs: apt-get install ${missing[*]} (as root)"
+    say "the lab (make test, make demo) needs more packages; run as root: apt-get install ${missing[*]}"
   fi
 fi
 
