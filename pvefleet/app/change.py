@@ -46,6 +46,7 @@ class ChangeOptions:
     Attributes:
         unattended: ask nothing, show nothing, and wait where it cannot be now.
         one_of_several: is it one of the changes that ``accept`` is for? Then it takes what is about it.
+        asks_to_apply: the task only plans unless ``--apply`` is given.
     """
 
     plan: bool = False
@@ -55,6 +56,7 @@ class ChangeOptions:
     as_json: bool = False
     unattended: bool = False
     one_of_several: bool = False
+    asks_to_apply: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -204,7 +206,8 @@ def _change_now(
         planned = planning.plan_calmly(procedure, facts, accepts, looks)
         if options.plan:
             runs_it = planned.report.steps and not planned.report.refusals
-            return replace(planned.report, next_command=_doing_it(sys.argv)) if runs_it else planned.report
+            command = _doing_it(sys.argv, asks_to_apply=options.asks_to_apply)
+            return replace(planned.report, next_command=command) if runs_it else planned.report
         if planned.report.refusals:
             raise _refuse(planned.report, options)
         if options.unattended:
@@ -219,10 +222,11 @@ def _change_now(
         return replace(ended, findings=planned.report.findings)
 
 
-def _doing_it(typed: Sequence[str]) -> str:
+def _doing_it(typed: Sequence[str], *, asks_to_apply: bool) -> str:
     """Return the command line that does what the one that was typed only plans."""
     words = [word for word in typed[1:] if word not in ("--plan", "--dry-run")]
-    asked = [] if len(words) < len(typed) - 1 else ["--apply"]
+    only_plans = asks_to_apply or len(words) == len(typed) - 1
+    asked = ["--apply"] if only_plans and "--apply" not in words else []
     return f"{program_name(typed[0])} {shlex.join([*words, *asked])}"
 
 

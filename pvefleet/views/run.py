@@ -44,6 +44,16 @@ _PHASES = {
     "refused": ("refused", "warn"),
     "stuck": ("failed", "bad"),
 }
+_METHODS = {
+    "short stop": "restart",
+    "while off": "offline",
+    "off, stays": "stays stopped",
+    "runs already": "already running",
+    "started": "start",
+    "started by HA": "start, by HA",
+    "may start": "may start at boot",
+}
+"""Labels for the values of ``GuestMove.how``, which are fixed in JSON."""
 WELL = frozenset({"done", "already"})
 FAILED = frozenset({"paused", "refused", "stuck"})
 _RANKS = {phase: rank for rank, phase in enumerate(("already", "done", "waiting", "paused", "refused", "stuck"))}
@@ -196,7 +206,7 @@ def print_moves(guests: Sequence[GuestMove], console: Console) -> None:
             one.source,
             one.target,
             "" if one.copy_age is None else age(one.copy_age),
-            *((one.how,) if emptied else (_lost(one), "yes" if one.starts else "no")),
+            *((_method(one.how),) if emptied else (_lost(one), "yes" if one.starts else "no")),
         ]
         for one in going
     ]
@@ -212,6 +222,11 @@ def print_moves(guests: Sequence[GuestMove], console: Console) -> None:
             )
             for other in one.rejected:
                 console.print(Text(f"      {other}", "unseen"))
+
+
+def _method(how: str) -> str:
+    method, comma, rest = how.partition(", by HA")
+    return f"{_METHODS.get(method, method)}{comma}{rest}"
 
 
 def _lost(guest: GuestMove) -> Cell:

@@ -14,7 +14,7 @@ from tests.support.parsed import parse
 _PROGRAMS = frozenset(
     "apt cat ceph chmod chronyc corosync corosync-cfgtool corosync-qnetd-tool cp df dmidecode dpkg grep ha-manager "  # noqa: SIM905 - a table
     "hostnamectl ifreload ip journalctl ls lxc-stop mkdir mv nano nc pct ping ps pvecm pvenode pvesm pvesr qm rm scp "
-    "sleep ssh systemctl uptime vzdump zfs zpool".split()
+    "sleep ssh ssh-keygen systemctl uptime vzdump zfs zpool".split()
 )
 _UNMARKED = re.compile(
     rf"`|\bfab (?=[-a-z])|\bpvefleet (?:-|[a-z]+\.[a-z])|\b[Oo]n [\w.-]+: (?:{'|'.join(_PROGRAMS)})\b"
