@@ -40,7 +40,7 @@ from pvefleet.findings.replication import (
 from pvefleet.guests.lost_disks import lost_disk_findings, of_guest, without_disks
 from pvefleet.guests.replication_view import ReplicationView, schedule_of
 from pvefleet.replication.replication_rows import cannot_run, understood
-from pvefleet.replication.schedule_words import traps
+from pvefleet.replication.schedule_words import never_occurs, traps
 
 REMOVAL_SECONDS = 900
 """The scheduler removes a job within a minute or two; after this long something keeps it from that."""
@@ -133,7 +133,7 @@ def _schedules(view: ReplicationView) -> Iterator[Finding]:
             by_schedule[schedule_of(job)].append(job.id)
     for text, jobs in by_schedule.items():
         schedule = understood(text)
-        odd = [one for one in traps(schedule) if "never runs" not in one] if schedule else []
+        odd = traps(schedule) if schedule and not never_occurs(schedule) else ()
         if odd:
             more = f" and {len(jobs) - 1} more" if len(jobs) > 1 else ""
             message = f"the schedule {text} of {jobs[0]}{more} is not what it seems"

@@ -122,8 +122,13 @@ def traps(schedule: Schedule) -> tuple[str, ...]:
     return tuple(_traps(schedule))
 
 
+def never_occurs(schedule: Schedule) -> bool:
+    """Return whether the schedule matches no time in any year, as with February 30."""
+    return schedule.year.every and schedule.next_after(_SOME_TIME, UTC) is None
+
+
 def _traps(schedule: Schedule) -> Iterator[str]:
-    if schedule.next_after(_SOME_TIME, UTC) is None and schedule.year.every:
+    if never_occurs(schedule):
         yield "no such time exists: it never runs"
         return
     if schedule.keyword:
