@@ -36,8 +36,8 @@ def known_bmc(fleet: Fleet, entry: NodeEntry) -> Bmc:
     """Return the BMC of a node; raise UsageError where hosts.toml has none."""
     if (bmc := bmc_of(fleet, entry)) is not None:
         return bmc
-    hint = "describe it there: [clusters.X.nodes.NODE.bmc], docs/hosts.md"
-    raise UsageError(f"hosts.toml names no BMC for {entry.name}", hint=hint)
+    hint = f"add a [clusters.{entry.cluster}.nodes.{entry.name}.bmc] table with type, address, user and password"
+    raise UsageError(f"no BMC is configured for {entry.name} in hosts.toml", hint=hint)
 
 
 def fetch_password(node: str, source: PasswordSource, environment: Environment) -> str:
@@ -46,15 +46,15 @@ def fetch_password(node: str, source: PasswordSource, environment: Environment) 
     if source.kind == "env":
         given = environment.variables.get(source.value[0], "")
         if not given:
-            raise UsageError(f"{whose} is to come from the variable {source.value[0]}, which is not set")
+            raise UsageError(f"cannot read {whose}: environment variable {source.value[0]} is not set")
         return given
     if source.kind == "file":
         return _from_file(whose, Path(source.value[0]))
     if source.kind == "command":
         return _from_command(whose, source.value, environment)
     if not environment.interactive:
-        hint = "name another source in hosts.toml: password = { env = ... }, { file = ... } or { command = [...] }"
-        raise UsageError(f"{whose} is asked for on the terminal, and there is none", hint=hint)
+        hint = "set another source in hosts.toml: password = { env = ... }, { file = ... } or { command = [...] }"
+        raise UsageError(f"cannot prompt for {whose}: there is no terminal", hint=hint)
     return _typed(node)
 
 
@@ -63,19 +63,19 @@ def _typed(node: str) -> str:
     """Ask on the terminal, once for all that a command does."""
     from pvefleet.views.prompt import ask_secret
 
-    return ask_secret(f"Password of the BMC of {node}: ")
+    return ask_secret(f"BMC password for {node}: ")
 
 
 def _from_file(whose: str, path: Path) -> str:
     try:
         with path.open(encoding="utf-8") as file:
             if stat.S_IMODE(path.stat().st_mode) & 0o077:
-                raise InventoryError(f"others can read {whose}: {path}", hint=f"chmod 600 {path}")
+                raise InventoryError(f"other users can read {whose} in {path}", hint=f"run: chmod 600 {path}")
             line = file.readline().rstrip("\r\n")
     except (OSError, UnicodeDecodeError) as error:
-        raise UsageError(f"{whose} cannot be read: {error}") from error
+        raise UsageError(f"cannot read {whose}: {error}") from error
     if not line:
-        raise UsageError(f"{whose} is not in the first line of {path}")
+        raise UsageError(f"cannot read {whose}: the first line of {path} is empty")
     return line
 
 
@@ -83,12 +83,13 @@ def _from_command(whose: str, argv: tuple[str, ...], environment: Environment) -
     from pvefleet.fleet.local import LocalNode
 
     try:
-        result = LocalNode("this machine", dict(environment.variables)).run(argv, timeout=_COMMAND_SECONDS)
+        result = LocalNode("this workstation", dict(environment.variables)).run(argv, timeout=_COMMAND_SECONDS)
     except NodeError as error:
-        raise UsageError(f"{whose}: {argv[0]} did not end") from error
+        raise UsageError(f"cannot read {whose}: {argv[0]} did not finish") from error
     line = result.text.partition("\n")[0].rstrip("\r")
     if result.exit != 0 or not line:
         # Its standard output is not repeated: it may hold the password.
         why = result.error_text.strip().splitlines()
-        raise UsageError(f"{whose}: {argv[0]} exited {result.exit}" + (f": {why[-1]}" if why else ""))
+        problem = f"exited with code {result.exit}" if result.exit else "printed no password"
+        raise UsageError(f"cannot read {whose}: {argv[0]} {problem}" + (f": {why[-1]}" if why else ""))
     return line

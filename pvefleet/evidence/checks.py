@@ -22,17 +22,29 @@ BMC_APART = 2.0
 
 VANTAGES = 2
 _WITHOUT_BMC = (
-    "Go and look. Then, in a command that needs it off, add --off {subject}='how you know'. Here: fab node.evidence "
-    "{subject} --confirm '{subject} is off' --reason 'how you know'"
+    "Verify on site that {subject} is powered off. Then add --off {subject}='how you verified it' to the command that "
+    "requires this, or check the evidence with your statement: `pvefleet node.evidence {subject} --confirm "
+    "'{subject} is off' --reason 'how you verified it'`"
 )
 """What there is to do about evidence that is too weak where no BMC is needed."""
 _BMC_SILENT = (
-    "No BMC says so: without power it may be off itself. Go and look. Then, with evidence = 'E3' in the cluster's "
-    "policy in hosts.toml: fab node.evidence {subject} --confirm '{subject} is off' --reason 'how you know'"
+    "No BMC has confirmed the power-off; the BMC itself may have lost power. Verify on site that {subject} is powered "
+    "off, and set evidence = 'E3' in the cluster's policy in hosts.toml. Then state it: `pvefleet node.evidence "
+    "{subject} --confirm '{subject} is off' --reason 'how you verified it'`"
 )
 """The same where a BMC is asked for that has nothing to say."""
-_LOOK_AGAIN = "Its BMC has said off once. Look again: fab node.evidence {subject}"
-_MORE_EYES = "Who can look for it, and why others cannot: fab cluster.nodes. Then again: fab node.evidence {subject}"
+_LOOK_AGAIN = "The BMC has reported power off only once. Check again: `pvefleet node.evidence {subject}`"
+_MORE_EYES = (
+    "Find out which nodes are reachable and can probe {subject}: `pvefleet cluster.nodes`. Then check again: "
+    "`pvefleet node.evidence {subject}`"
+)
+LEVEL_NAMES = {
+    Level.E0: "no evidence",
+    Level.E1: "unresponsive",
+    Level.E2: "fenced by watchdog",
+    Level.E3: "operator statement",
+    Level.E4: "BMC reports power off",
+}
 LOWEST_MINIMUM = Level.E2
 """E1 alone never suffices: a node that is only cut off is silent too."""
 
@@ -74,9 +86,9 @@ def signs_of_life(evidence: Evidence) -> tuple[str, ...]:
 def _under(rung: Rung, signs: tuple[str, ...], silent: Rung) -> Rung:
     """Return *rung* as it stands with the rungs below it: life fails them all, and all rest on silence."""
     if signs:
-        return Rung(rung.level, False, "there is a sign of life", signs)
+        return Rung(rung.level, False, "the node shows a sign of life", signs)
     if rung.holds and not silent.holds:
-        return Rung(rung.level, False, f"{rung.why}, but silence is not proven", rung.lines)
+        return Rung(rung.level, False, f"{rung.why}, but the node is not confirmed unresponsive", rung.lines)
     return rung
 
 
@@ -88,13 +100,12 @@ def _silence(evidence: Evidence) -> Rung:
             silent.append(vantage.name)
         lines += [f"{vantage.name}: {lack}" for lack in lacks]
     if len(set(silent)) >= VANTAGES:
-        return Rung(Level.E1, True, f"silent on every path from {' and '.join(silent)}", tuple(lines))
+        return Rung(Level.E1, True, f"no response to any probe from {' and '.join(silent)}", tuple(lines))
     if evidence.survivor in silent:
-        return Rung(
-            Level.E1, True, f"silent on every path from {evidence.survivor}, which has nobody left", tuple(lines)
-        )
-    found = f"silent from {silent[0]} alone" if silent else "nobody could look for it everywhere"
-    return Rung(Level.E1, False, f"{found}: it takes two vantage points", tuple(lines))
+        why = f"no response to any probe from {evidence.survivor}, the only remaining node"
+        return Rung(Level.E1, True, why, tuple(lines))
+    found = f"only {silent[0]} has confirmed this" if silent else "no host has confirmed this"
+    return Rung(Level.E1, False, f"all probes must fail from two hosts; {found}", tuple(lines))
 
 
 def _lacks(evidence: Evidence, vantage: Vantage) -> Iterator[str]:
@@ -102,68 +113,70 @@ def _lacks(evidence: Evidence, vantage: Vantage) -> Iterator[str]:
     if vantage.deaf:
         yield vantage.deaf
     if not vantage.paths:
-        yield "nothing was looked at"
+        yield "no probes were run"
     for way, place in vantage.paths:
         looks = [one for one in evidence.looks if (one.vantage, one.way, one.place) == (vantage.name, way, place)]
         if not looks:
-            yield f"{_what(way, place)}: not looked at"
+            yield f"{_what(way, place)}: not probed"
         yield from (f"{_what(way, place)}: {one.why}" for one in looks if one.sign is not Sign.SILENT)
 
 
 def _watchdog(evidence: Evidence) -> Rung:
     if evidence.survivor:
         # Only who looks at the machine itself, or its BMC, tells a dead node from our own cable.
-        return Rung(Level.E2, False, f"{evidence.survivor} may be the one that is cut off")
+        return Rung(Level.E2, False, f"{evidence.survivor} itself may be the isolated node")
     verdicts = [(fencing, tuple(_doubts(fencing))) for fencing in evidence.fencing]
     for fencing, doubts in verdicts:
         if not doubts:
-            why = f"its watchdog was armed, and it has been without quorum for {fencing.powerless:.0f} s"
+            why = f"{evidence.node} had an armed HA watchdog and has been without quorum for {fencing.powerless:.0f} s"
             return Rung(Level.E2, True, why)
     lines = tuple(f"{fencing.peer}: {doubt}" for fencing, doubts in verdicts for doubt in doubts)
-    return Rung(Level.E2, False, "it is not known to have reset itself", lines or ("no peer could tell",))
+    why = f"a watchdog reset of {evidence.node} is not confirmed"
+    return Rung(Level.E2, False, why, lines or ("no other node reported the HA state",))
 
 
 def _doubts(fencing: Fencing) -> Iterator[str]:
     """Yield why the watchdog is not known to have fired, by one peer's view."""
     if fencing.state is None or fencing.mode is None:
-        yield "what its HA agent did last is not known"
+        yield "the last LRM state of the node is unknown"
     elif fencing.state != "active" or fencing.mode != "active":
-        yield f"its HA agent was {fencing.state} ({fencing.mode}): no watchdog"
+        yield f"the node's LRM state was {fencing.state} (mode {fencing.mode}), so its watchdog was not armed"
     if fencing.disarmed is not False:
-        yield "HA is disarmed" if fencing.disarmed else "whether HA is armed is not known"
+        yield "HA is disarmed" if fencing.disarmed else "it is unknown whether HA is armed"
+    needed = f"a watchdog reset is certain only after {WATCHDOG_SECONDS:.0f} s"
     if fencing.powerless is None:
-        yield "how long it can have had no quorum is not known"
+        yield "it is unknown how long the node has been without quorum"
     elif fencing.powerless == 0:
-        yield "it could have quorum, alone or with nodes that nobody sees: then no watchdog fires"
+        yield "the node may still be quorate, alone or with other unreachable nodes, so its watchdog may not fire"
     elif fencing.powerless < WATCHDOG_SECONDS:
-        yield f"it has been without quorum for {fencing.powerless:.0f} s: {WATCHDOG_SECONDS:.0f} s have to pass"
+        yield f"the node has been without quorum for {fencing.powerless:.0f} s; {needed}"
     if fencing.reported is None:
-        yield "when its HA agent last reported is not known"
+        yield "the time of the node's last LRM status update is unknown"
     elif fencing.reported < WATCHDOG_SECONDS:
-        yield f"its HA agent reported {fencing.reported:.0f} s ago: {WATCHDOG_SECONDS:.0f} s have to pass"
+        yield f"the node's LRM updated its status {fencing.reported:.0f} s ago; {needed}"
 
 
 def _word(evidence: Evidence) -> Rung:
     word, wanted = evidence.word, sentence(evidence.node)
     if word is None:
-        return Rung(Level.E3, False, f"nobody has stated: {wanted}")
+        return Rung(Level.E3, False, f"no operator has stated that {wanted}")
     if word.text != wanted:
-        return Rung(Level.E3, False, f"typed was {word.text!r}, not: {wanted}")
+        return Rung(Level.E3, False, f"the operator statement must be {wanted!r}, not {word.text!r}")
     if not word.reason.strip():
-        return Rung(Level.E3, False, "how it is known that it is off was not said")
-    return Rung(Level.E3, True, f"stated: {wanted}; known by: {word.reason.strip()}")
+        return Rung(Level.E3, False, "the operator statement does not say how the power-off was verified")
+    return Rung(Level.E3, True, f"the operator stated that {wanted} (reason: {word.reason.strip()})")
 
 
 def _power(evidence: Evidence) -> Rung:
     if not evidence.power:
-        return Rung(Level.E4, False, "no BMC was asked")
+        return Rung(Level.E4, False, "no BMC was queried")
     lines = tuple(f"BMC: {reading.why}" for reading in evidence.power)
     off = [reading.at for reading in evidence.power if reading.power is Power.OFF]
     apart = max(off) - min(off) if off else 0.0
     if apart >= BMC_APART:
-        return Rung(Level.E4, True, f"its BMC read off twice, {apart:.0f} s apart", lines)
-    known = "once" if off else "never"
-    return Rung(Level.E4, False, f"its BMC has to read off twice, {BMC_APART:.0f} s apart; it did {known}", lines)
+        return Rung(Level.E4, True, f"the BMC reported power off twice, {apart:.0f} s apart", lines)
+    known = "did so only once" if off else "has not done so"
+    return Rung(Level.E4, False, f"the BMC must report power off twice, {BMC_APART:.0f} s apart, but {known}", lines)
 
 
 def _findings(
@@ -174,13 +187,17 @@ def _findings(
         yield SIGN_OF_LIFE.finding(node, f"{node} is not down: it shows signs of life", signs)
         if any(reading.power is Power.OFF for reading in evidence.power):
             lines = [*(f"BMC: {reading.why}" for reading in evidence.power), *signs]
-            yield OFF_BUT_ALIVE.finding(node, f"the BMC of {node} says off, and {node} lives", lines)
+            yield OFF_BUT_ALIVE.finding(node, f"the BMC of {node} reports power off, but {node} still responds", lines)
         return
     if not silent.holds:
-        yield SILENCE_UNPROVEN.finding(node, f"{node} is not proven silent: {silent.why}", silent.lines, fix=_MORE_EYES)
+        message = f"cannot confirm that {node} is unresponsive: {silent.why}"
+        yield SILENCE_UNPROVEN.finding(node, message, silent.lines, fix=_MORE_EYES)
         return
     lines = [f"{rung.level.value}: {rung.why}" for rung in (_watchdog(evidence), _word(evidence), _power(evidence))]
-    message = f"the evidence that {node} is down is {level.value}, asked for is {minimum.value}"
+    message = (
+        f"{node} is not confirmed down: evidence level is {level.value} ({LEVEL_NAMES[level]}), "
+        f"but {minimum.value} ({LEVEL_NAMES[minimum]}) is required"
+    )
     yield EVIDENCE_TOO_WEAK.finding(node, message, lines, fix=_stronger(evidence, minimum))
 
 
@@ -191,8 +208,13 @@ def _stronger(evidence: Evidence, minimum: Level) -> str:
     return _BMC_SILENT if minimum is Level.E4 else _WITHOUT_BMC
 
 
+def probe_name(way: Way) -> str:
+    """Return the display name of a kind of probe."""
+    return {Way.AGENT: "LRM", Way.MEMBER: "membership"}.get(way, way.value)
+
+
 def _what(way: Way, place: str) -> str:
-    return f"{way.value} {place}".strip()
+    return f"{probe_name(way)} {place}".strip()
 
 
 def trusted(reading: PowerReading, pve_name: str) -> PowerReading:
@@ -200,7 +222,7 @@ def trusted(reading: PowerReading, pve_name: str) -> PowerReading:
     if not is_foreign(reading, pve_name):
         return reading
     assert reading.machine is not None
-    why = f"it is the BMC of {reading.machine.host_name} by its own word"
+    why = f"the BMC reports that it belongs to another server, {reading.machine.host_name}"
     return PowerReading(reading.at, Power.UNKNOWN, why, reading.machine)
 
 

@@ -19,7 +19,10 @@ from pvefleet.fleet.fleet import Fleet
 def node_evidence(fleet: Fleet, *, confirm: str, reason: str) -> EvidenceReport:
     """Return the ladder of evidence for the one target. *confirm* may state that it is off, with a *reason*."""
     if bool(confirm) != bool(reason):
-        raise UsageError("--confirm and --reason go together: what is so, and how it is known")
+        raise UsageError(
+            "--confirm and --reason must be used together",
+            hint="--confirm 'NODE is off' states that the node is powered off; --reason says how you verified it",
+        )
     (entry,) = fleet.targets
     words = {entry.name: OperatorStatement(confirm, reason)} if confirm else {}
     found = gather(fleet, [entry.name], words=words)[entry.name]

@@ -109,15 +109,16 @@ def _survivor(facts: ClusterFacts) -> str:
 def _here(where: Suspect, peers: Sequence[NodeFacts]) -> Vantage:
     paths = tuple(path for place in where.from_here if place.needed for path in place.paths)
     if same := next((peer.name for peer in peers if peer.via == LOCALLY), ""):
-        return Vantage(HERE, paths, f"it is {same}, which counts once")
+        return Vantage(HERE, paths, f"same host as {same}, so it is counted only once")
     heard = any(" via " not in peer.via for peer in peers)
-    return Vantage(HERE, paths, "" if heard else "it reached no other node itself")
+    return Vantage(HERE, paths, "" if heard else "reached no other node directly, so its probes do not count")
 
 
 def _behind_gateway(entry: NodeEntry, peers: Sequence[NodeFacts]) -> Vantage:
     """The gateway is the vantage point: it was asked to connect to every address of the node, and found nobody."""
     heard = any(peer.via.endswith(f" via {entry.gateway}") for peer in peers)
-    return Vantage(entry.gateway, ((Way.LOGIN, ""),), "" if heard else "it reached no other node either")
+    deaf = "" if heard else "reached no other node either, so its probes do not count"
+    return Vantage(entry.gateway, ((Way.LOGIN, ""),), deaf)
 
 
 def _from_peer(where: Suspect, peer: NodeFacts, peers: Sequence[NodeFacts], known: Membership) -> Vantage:
@@ -129,7 +130,8 @@ def _from_peer(where: Suspect, peer: NodeFacts, peers: Sequence[NodeFacts], know
     heard = status is not None and any(
         one.nodeid in others and one.state == _CONNECTED for link in status.links for one in link.peers
     )
-    return Vantage(peer.name, paths, "it hears no other node on any link" if others and not heard else "")
+    deaf = "has no corosync link to any other node, so its probes do not count" if others and not heard else ""
+    return Vantage(peer.name, paths, deaf)
 
 
 def _login(entry: NodeEntry, facts: ClusterFacts) -> Iterator[Look]:
@@ -139,13 +141,13 @@ def _login(entry: NodeEntry, facts: ClusterFacts) -> Iterator[Look]:
     if node is None:
         return
     if node.error is None:
-        yield Look(vantage, Way.LOGIN, "", Sign.ALIVE, f"it took commands at {node.via}")
+        yield Look(vantage, Way.LOGIN, "", Sign.ALIVE, f"ran commands at {node.via}")
     elif not isinstance(node.error, Unreachable):
-        yield Look(vantage, Way.LOGIN, "", Sign.ALIVE, f"a login worked: {node.error.message}")
+        yield Look(vantage, Way.LOGIN, "", Sign.ALIVE, f"the SSH login succeeded: {node.error.message}")
     elif node.error.reason in _GREETED:
-        yield Look(vantage, Way.LOGIN, "", Sign.ALIVE, f"an SSH server answered: {node.error.message}")
+        yield Look(vantage, Way.LOGIN, "", Sign.ALIVE, f"an SSH server responded: {node.error.message}")
     elif node.error.reason in ACCEPTED and not entry.endpoint.is_loopback:
-        yield Look(vantage, Way.LOGIN, "", Sign.ALIVE, f"it answered: {node.error.message}")
+        yield Look(vantage, Way.LOGIN, "", Sign.ALIVE, f"the host responded to TCP: {node.error.message}")
     else:
         silent = node.error.reason in _SILENT
         yield Look(vantage, Way.LOGIN, "", Sign.SILENT if silent else Sign.UNKNOWN, node.error.message)
@@ -155,14 +157,15 @@ def _corosync(entry: NodeEntry, peer: NodeFacts, known: Membership) -> Iterator[
     """Yield what a peer's corosync says: membership, and every link to the node."""
     me = known.by_name(entry.name)
     if me is None:
-        yield Look(peer.name, Way.MEMBER, "", Sign.UNKNOWN, "corosync.conf does not list it")
+        yield Look(peer.name, Way.MEMBER, "", Sign.UNKNOWN, "not listed in corosync.conf")
         return
     quorum, links, reach = peer.quorum.value, peer.links.value, peer.reach.value if peer.reach else None
     if quorum is None:
-        yield Look(peer.name, Way.MEMBER, "", Sign.UNKNOWN, f"{peer.quorum.source} was not read")
+        yield Look(peer.name, Way.MEMBER, "", Sign.UNKNOWN, f"{peer.quorum.source} could not be read")
     else:
         member = any(one.nodeid == me.nodeid for one in quorum.members)
-        yield Look(peer.name, Way.MEMBER, "", *((Sign.ALIVE, "a member") if member else (Sign.SILENT, "no member")))
+        sign, why = (Sign.ALIVE, "corosync member") if member else (Sign.SILENT, "not a corosync member")
+        yield Look(peer.name, Way.MEMBER, "", sign, why)
     for link in links.links if links else ():
         for one in link.peers:
             if one.nodeid == me.nodeid:
@@ -196,7 +199,7 @@ def _agent(entry: NodeEntry, peer: NodeFacts, probed: Probed) -> Iterator[Look]:
     second = probed.agent.value if probed.agent else None
     if first is not None and second is not None:
         moved = abs(second.timestamp - first.timestamp)
-        why = f"reported again, {moved} s later" if moved else "no new report"
+        why = f"status timestamp advanced by {moved} s" if moved else "no status update"
         yield Look(peer.name, Way.AGENT, "", Sign.ALIVE if moved else Sign.SILENT, why)
 
 

@@ -16,7 +16,8 @@ from pvefleet.cluster.timers import cluster_timers
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import count
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.words import listed
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.evidence.checks import sentence
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -71,12 +72,12 @@ class Expected(Procedure[Premise]):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"expect {count(self.votes, 'vote')}"
+        return f"set expected votes to {self.votes}"
 
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab cluster.status"
+        return f"{PROGRAM} cluster.status"
 
     @property
     def words(self) -> Mapping[str, OperatorStatement]:
@@ -92,11 +93,24 @@ class Expected(Procedure[Premise]):
         """Yield every doubt about the absent nodes, and a number that corosync would refuse."""
         yield from expected.expected_findings(facts, self.votes)
 
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return the guests of the offline nodes, and what is at risk if one of those nodes is still running."""
+        if not premise.absent:
+            return ()
+        offline = listed(premise.absent)
+        names = {node.pve_name for node in facts.nodes if node.name in premise.absent}
+        owned = next((node.guests_owned.value for node in facts.seen if node.guests_owned.value), None)
+        guests = [guest.vmid for guest in owned.guests if guest.node in names] if owned else []
+        lines = [f"with quorum, HA and start-at-boot can start guests on {listed(premise.present)}"]
+        if guests:
+            lines.append(f"guests of {offline} that could run twice: {listed(guests)}")
+        return (*lines, f"worst case, if {offline} is still running: split brain and data loss")
+
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return who is left, who is away, and what was expected."""
         status, timers = expected.view(facts), cluster_timers(facts)
         if status is None or timers is None:
-            raise Refused("no node says which members it sees")
+            raise Refused("could not read the corosync membership on any node")
         here, away = expected.present(facts), expected.absent(facts)
         return Premise(here, away, status.expected_votes, status.quorate, timers.rejoin)
 
@@ -106,7 +120,7 @@ class Expected(Procedure[Premise]):
             (
                 Step(
                     id=f"expect/{self.votes}",
-                    title=f"{self.summary} instead of {premise.before} on {', '.join(premise.present)}",
+                    title=f"{self.summary} (was {premise.before}) on {', '.join(premise.present)}",
                     reads=self.reads,
                     gate=(
                         partial(expected.members_are, names=premise.present),
@@ -134,20 +148,20 @@ class Expected(Procedure[Premise]):
             node,
             ("/bin/sh", "-c", _EXPECT, "pvefleet-expect", str(self.votes), alone),
             _LOCK_SECONDS + 3 * _COMMAND_SECONDS,
-            note=f"{' '.join(native)}; a lock on corosync.conf that pvecm delnode has left is taken away",
+            note=f"{' '.join(native)}; also removes a stale corosync.conf lock left by pvecm delnode",
         )
 
     @property
     def afterwards(self) -> tuple[str, ...]:
         """What the operator has to know and do from now on."""
-        away = ", ".join(node for node, _ in self.off) or "who is away"
+        away = ", ".join(node for node, _ in self.off) or "the offline nodes"
         return (
-            "this lasts until corosync is reloaded or restarted, as by any change of its configuration; then do it "
-            "again, or use --hold, which does so by itself",
-            f"keep {away} off, or cut off from the others, until fab cluster.compare says that nothing is lost: on "
-            "contact the side that has written more wins",
-            "if a node never comes back: fab cluster.remove NODE --dead",
-            "once everybody is back: fab cluster.expected --restore",
+            "Expected votes are reset when corosync is reloaded or restarted, which any change to corosync.conf "
+            "causes. Repeat this command afterwards, or use --hold to do so automatically.",
+            f"Keep {away} powered off or disconnected: when the nodes reconnect, the copy of /etc/pve with more "
+            f"changes overwrites the other. First check that nothing would be lost: {PROGRAM} cluster.compare",
+            f"If a node is permanently lost, remove it: {PROGRAM} cluster.remove NODE --dead",
+            f"When all nodes are back online, restore expected votes: {PROGRAM} cluster.expected --restore",
         )
 
 
@@ -172,17 +186,17 @@ class RestoreExpected(Procedure[RestorePremise]):
     @property
     def summary(self) -> str:
         """What it does."""
-        return "expect the votes of all nodes again"
+        return "restore expected votes to the total of all nodes"
 
     @property
     def idle(self) -> str:
         """Why nothing has to be done, where there is no step."""
-        return "corosync expects the votes of all nodes"
+        return "expected votes already equal the total of all nodes"
 
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab cluster.status"
+        return f"{PROGRAM} cluster.status"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
         """Nothing: what has to hold is the step's gate."""
@@ -192,9 +206,10 @@ class RestoreExpected(Procedure[RestorePremise]):
         """Return the nodes and their votes."""
         configured, timers = expected.configured_votes(facts), cluster_timers(facts)
         if configured is None or timers is None:
-            raise Refused("no node says which votes the nodelist has")
+            raise Refused("could not read the configured votes from corosync.conf on any node")
         if not expected.present(facts):
-            raise Refused("could not read the corosync membership on any node", hint="fab cluster.status")
+            hint = f"check the nodes: {PROGRAM} cluster.status"
+            raise Refused("could not read the corosync membership on any node", hint=hint)
         return RestorePremise(expected.present(facts), configured, timers.rejoin)
 
     def lanes(self, premise: RestorePremise) -> Iterator[Lane]:
@@ -206,7 +221,7 @@ def restore_step(node: str, votes: int, present: tuple[str, ...], within: float)
     """Return the step that reloads corosync's configuration on *node*, so that it adds up the nodelist again."""
     return Step(
         id="restore-expected",
-        title=f"reload corosync, so that it expects all {votes} votes again",
+        title=f"reload corosync to restore expected votes to {votes}",
         gate=(expected.all_back, cluster_health.one_config, cluster_health.links_whole),
         act=(Command(node, ("corosync-cfgtool", "-R"), timeout=_COMMAND_SECONDS),),
         done=(partial(expected.expects, votes=votes, names=present),),

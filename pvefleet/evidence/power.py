@@ -162,12 +162,14 @@ def findings(
     """Yield what speaks against cutting the power of *entry*; *run* is the one that holds its lease, or empty."""
     if is_foreign(reading, entry.pve_name) and reading.machine is not None:
         name = reading.machine.host_name
-        message = f"the BMC of {entry.name} says that it belongs to {name}"
-        yield OTHER_MACHINES_BMC.finding(entry.name, message, [f"serial number {reading.machine.serial or 'not told'}"])
+        message = f"the BMC configured for {entry.name} reports that it belongs to {name}"
+        yield OTHER_MACHINES_BMC.finding(entry.name, message, [f"serial number {reading.machine.serial or 'unknown'}"])
     if viewers:
-        message = f"{entry.name} is alive, and a member of a cluster with quorum"
-        yield MEMBER_WITH_QUORUM.finding(entry.name, message, [f"a member for {', '.join(viewers)}"])
+        message = f"{entry.name} is running and is a member of a quorate cluster"
+        yield MEMBER_WITH_QUORUM.finding(entry.name, message, [f"in the corosync membership of {', '.join(viewers)}"])
     if needed:
-        yield OTHERS_WOULD_LOSE_QUORUM.finding(entry.name, f"without {entry.name} the others have no quorum", [needed])
+        message = f"the remaining nodes would lose quorum without {entry.name}"
+        yield OTHERS_WOULD_LOSE_QUORUM.finding(entry.name, message, [needed])
     if run:
-        yield CHANGE_UNDER_WAY.finding(entry.name, f"run {run} holds the lease of {entry.name}", run=run)
+        message = f"run {run} is not finished and holds the lease on {entry.name}"
+        yield CHANGE_UNDER_WAY.finding(entry.name, message, run=run)

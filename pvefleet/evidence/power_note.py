@@ -30,4 +30,4 @@ def leave_note(fleet: Fleet, facts: ClusterFacts, node: str, text: str) -> None:
     from pvefleet.fleet.local import LocalNode
 
     with suppress(NodeError):
-        log(LocalNode("this machine", dict(fleet.environment.variables)))
+        log(LocalNode("this workstation", dict(fleet.environment.variables)))

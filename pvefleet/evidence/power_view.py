@@ -7,36 +7,40 @@ from rich.text import Text
 
 from pvefleet.core.bmc import Power
 from pvefleet.core.errors import ExitCode
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.words import listed
 from pvefleet.evidence.power import PowerOutcome, PowerReport
+from pvefleet.findings.evidence import OTHERS_WOULD_LOSE_QUORUM
 from pvefleet.findings.quorum import EXPECTED_VOTES_SET_BY_HAND
 from pvefleet.findings.removal import MUST_NOT_BOOT_AGAIN
 from pvefleet.views.console import print_led
 from pvefleet.views.findings import print_findings
 from pvefleet.views.heading import print_next
 from pvefleet.views.headline import Headline, Health, next_step
+from pvefleet.views.run import print_impact
 
 _STYLE = {Power.ON: "good", Power.OFF: "warn", Power.UNKNOWN: "unseen"}
 _SAYS = {
     PowerOutcome.READ: "",
-    PowerOutcome.WOULD: "its power would be cut at once, without a shutdown",
-    PowerOutcome.ALREADY: "off already: read off twice, nothing was done",
-    PowerOutcome.OFF: "off: the power was cut, and read off twice",
-    PowerOutcome.STILL_ON: "the BMC took the order, and the machine still has power: try again, or pull its plugs",
-    PowerOutcome.NOT_PROVEN: "the order was given; what became of the power could not be read",
-    PowerOutcome.WOULD_ON: "it would be switched on",
-    PowerOutcome.WOULD_CYCLE: "its power would be cut at once, without a shutdown, and it would be switched on again",
-    PowerOutcome.ALREADY_ON: "on already: nothing was done",
-    PowerOutcome.ON: "on: it was switched on, and read on twice",
-    PowerOutcome.STILL_OFF: "the BMC took the order, and the machine still has no power: try again, or look at it",
+    PowerOutcome.WOULD: "the node would be powered off immediately, without a shutdown",
+    PowerOutcome.ALREADY: "already powered off (confirmed twice by the BMC); no changes were made",
+    PowerOutcome.OFF: "powered off (confirmed twice by the BMC)",
+    PowerOutcome.STILL_ON: "the BMC accepted the command, but the node is still powered on: retry, or unplug the node",
+    PowerOutcome.NOT_PROVEN: "the power command was sent, but the power state could not be read afterwards",
+    PowerOutcome.WOULD_ON: "the node would be powered on",
+    PowerOutcome.WOULD_CYCLE: "the node would be powered off immediately, without a shutdown, and powered on again",
+    PowerOutcome.ALREADY_ON: "already powered on; no changes were made",
+    PowerOutcome.ON: "powered on (confirmed twice by the BMC)",
+    PowerOutcome.STILL_OFF: "the BMC accepted the command, but the node is still powered off: retry, or check on site",
 }
 _NEXT = {
-    PowerOutcome.ALREADY: "fab node.evidence {node}",
-    PowerOutcome.OFF: "fab node.evidence {node}",
-    PowerOutcome.STILL_ON: "fab node.power {node} off",
-    PowerOutcome.NOT_PROVEN: "fab node.power {node} status",
-    PowerOutcome.ALREADY_ON: "fab cluster.status",
-    PowerOutcome.ON: "fab cluster.status",
-    PowerOutcome.STILL_OFF: "fab node.power {node} on",
+    PowerOutcome.ALREADY: "node.evidence {node}",
+    PowerOutcome.OFF: "node.evidence {node}",
+    PowerOutcome.STILL_ON: "node.power {node} off",
+    PowerOutcome.NOT_PROVEN: "node.power {node} status",
+    PowerOutcome.ALREADY_ON: "cluster.status",
+    PowerOutcome.ON: "cluster.status",
+    PowerOutcome.STILL_OFF: "node.power {node} on",
 }
 """What usually comes next; a plan ends in what is typed for it."""
 _MOST = 8
@@ -55,16 +59,17 @@ def print_power(report: PowerReport, console: Console) -> None:
     machine = report.readings[-1].machine
     if machine is not None:
         parts = (machine.host_name, machine.model, machine.serial and f"serial {machine.serial}", machine.uuid)
-        line("Machine", ", ".join(filter(None, parts)))
+        line("Hardware", ", ".join(filter(None, parts)))
     line("Power", Text.assemble((report.power.value, _STYLE[report.power]), f"  {report.readings[-1].why}"))
     if report.member:
-        line("Member", f"for {', '.join(report.member)}, with quorum")
-    if report.guests:
+        line("Member", f"in the quorate corosync membership of {', '.join(report.member)}")
+    refused = report.exit_code is ExitCode.REFUSED
+    impact = () if refused else _impact(report)
+    if report.guests and not impact:
         more = f" and {len(report.guests) - _MOST} more" if len(report.guests) > _MOST else ""
         line("Guests", ", ".join(report.guests[:_MOST]) + more)
-    refused = report.exit_code is ExitCode.REFUSED
     if refused and report.outcome is not PowerOutcome.READ:
-        line("Result", "refused: nothing is done")
+        line("Result", "refused; no changes were made")
     elif _SAYS[report.outcome]:
         line("Result", _SAYS[report.outcome])
     if report.note:
@@ -72,11 +77,26 @@ def print_power(report: PowerReport, console: Console) -> None:
     for risk in report.accepted:
         line("Accepted", f"{risk.code}:{risk.subject}: {risk.reason}")
     if report.confirmation and not refused:
-        line("Consent", f"type {report.confirmation!r}")
+        line("Confirm", f"type {report.confirmation!r}")
     print_findings(report.findings, console, well="")
+    if impact:
+        console.print()
+        print_impact(impact, console)
     if then := _next(report, refused=refused):
         console.print()
         print_next(Headline(Health.OK, report.cluster, "", next=then), console)
+
+
+def _impact(report: PowerReport) -> tuple[str, ...]:
+    """Return what a planned power-off means for the guests."""
+    if report.outcome not in (PowerOutcome.WOULD, PowerOutcome.WOULD_CYCLE):
+        return ()
+    lines = [f"running guests on {report.node} are stopped hard and lose unsaved data"]
+    if report.guests:
+        lines.append(f"guests on {report.node}: {listed(report.guests)}")
+    if any(finding.code == OTHERS_WOULD_LOSE_QUORUM for finding in report.findings):
+        lines.append("the cluster loses quorum; nodes with active HA resources reset themselves")
+    return tuple(lines)
 
 
 def _next(report: PowerReport, *, refused: bool) -> str:
@@ -84,8 +104,9 @@ def _next(report: PowerReport, *, refused: bool) -> str:
     if refused:
         keys = report.refusals or tuple(f"{one.code}:{one.subject}" for one in report.findings if not one.acceptable)
         if f"{MUST_NOT_BOOT_AGAIN}:{report.node}" in keys:
-            return f"fab explain {MUST_NOT_BOOT_AGAIN}"  # what its fix ends in is for later
+            return f"{PROGRAM} explain {MUST_NOT_BOOT_AGAIN}"  # the command in its fix is for later
         return next_step([one for one in report.findings if f"{one.code}:{one.subject}" in keys])
     if report.outcome is PowerOutcome.ON and any(risk.code == EXPECTED_VOTES_SET_BY_HAND for risk in report.accepted):
-        return "fab cluster.compare"
-    return _NEXT.get(report.outcome, "").format(node=report.node)
+        return f"{PROGRAM} cluster.compare"
+    task = _NEXT.get(report.outcome)
+    return f"{PROGRAM} {task.format(node=report.node)}" if task else ""

@@ -108,28 +108,29 @@ def _tcp(answer: Answer, *, forwarded: bool) -> tuple[Sign, str]:
     error = answer.stderr.decode("utf-8", "replace")
     greeting = next((line.removeprefix("greeting ") for line in said if line.startswith("greeting ")), None)
     if greeting is not None:
-        return Sign.ALIVE, f"answers: {greeting.strip()}"
+        return Sign.ALIVE, f"banner received: {greeting.strip()}"
     if "Connection refused" in error:
-        return (Sign.UNKNOWN, "no forwarder listens") if forwarded else (Sign.ALIVE, "refuses the connection")
+        return (Sign.UNKNOWN, "the forwarded port is closed") if forwarded else (Sign.ALIVE, "connection refused")
     if "connected" in said and not forwarded:
-        return Sign.ALIVE, "accepts the connection"
+        return Sign.ALIVE, "connection accepted"
     if "connected" in said:
-        quiet = "silent" in said or answer.timed_out
-        return (Sign.SILENT, "nothing behind the forwarder") if quiet else (Sign.UNKNOWN, "the forwarder hangs up")
+        if "silent" in said or answer.timed_out:
+            return Sign.SILENT, "no response via forwarded port"
+        return Sign.UNKNOWN, "the port forwarder closed the connection"
     if answer.timed_out or "Connection timed out" in error:
-        return Sign.SILENT, "no answer"
+        return Sign.SILENT, "timed out"
     if "No route to host" in error:
-        return Sign.SILENT, "no such host on its network"
+        return Sign.SILENT, "no route to host"
     nowhere = next((text for text in _NOWHERE if text in error), "")
     return Sign.UNKNOWN, nowhere or _last(answer)
 
 
 def _ping(answer: Answer) -> tuple[Sign, str]:
     if answer.exit == 0:
-        return Sign.ALIVE, "replies"
+        return Sign.ALIVE, "reply received"
     if answer.exit == _NO_REPLY or answer.timed_out:
         return Sign.SILENT, "no reply"
-    return Sign.UNKNOWN, "there is no ping" if answer.exit == _NOT_FOUND else _last(answer)
+    return Sign.UNKNOWN, "ping is not installed" if answer.exit == _NOT_FOUND else _last(answer)
 
 
 def _last(answer: Answer) -> str:

@@ -42,14 +42,14 @@ REFUSING = frozenset({MUST_NOT_BOOT_AGAIN.code, CHANGE_NOT_OVER.code})
 _CLOCKS = 300.0
 """Seconds by which the node's clock may have been ahead of ours: it dates what it says last."""
 
-_STATED = "fab node.power {subject} on --accept QUO-W-0003:{subject}="
+_STATED = "pvefleet node.power {subject} on --accept QUO-W-0003:{subject}="
 
 
 def return_findings(facts: ClusterFacts, entry: NodeEntry, known: Known) -> Iterator[Finding]:
     """Yield what speaks against switching *entry* on, by *facts* with :data:`READS` and all that is *known* of runs."""
     for run in known.runs:
         if not run.closed and _takes_for_dead(run, entry.name):
-            message = f"{run.header.procedure} takes {entry.name} for dead, and is not over"
+            message = f"an unfinished {run.header.procedure} run assumes that {entry.name} is down"
             yield CHANGE_NOT_OVER.finding(run.header.id, message, [f"{state(run.entries).words}: {run.header.owner}"])
     strange = tuple(_no_member(facts, entry, known))
     yield from strange
@@ -86,20 +86,20 @@ def _no_member(facts: ClusterFacts, entry: NodeEntry, known: Known) -> Iterator[
     left = [node.name for node in facts.seen if node.folders and entry.pve_name in (node.folders.value or ())]
     if removal is not None or (left and record is not None):
         told = [f"run {removal.header.id} by {removal.header.owner}"] if removal else []
-        told += [f"{left[0]}: /etc/pve/nodes/{entry.pve_name} is left of it"] if left else []
+        told += [f"{left[0]}: the directory /etc/pve/nodes/{entry.pve_name} still exists"] if left else []
         yield MUST_NOT_BOOT_AGAIN.finding(
             entry.name,
             f"{entry.name} was removed from the cluster",
             told,
-            fix="Wipe its disk, and install it anew. To keep its disk, unplug its cluster network, switch it on at its "
-            "console, and: fab -H {subject} cluster.reset",
+            fix="Wipe the node's disk and reinstall it. To keep the disk, unplug the node from the cluster network, "
+            "power it on at its console, and reset its cluster configuration: `pvefleet -H {subject} cluster.reset`",
         )
     elif record is not None:
         yield NOT_IN_NODELIST.finding(
             entry.name,
-            f"the cluster does not list {entry.name}: it was removed, or has never joined",
-            fix="If its disk has never been in this cluster: fab node.power {subject} on --accept CFG-W-0006:{subject}="
-            "'it is new'",
+            f"{entry.name} is not in the corosync node list: the node was removed or has never joined",
+            fix="If this installation has never been a member of the cluster, power it on: "
+            "`pvefleet node.power {subject} on --accept CFG-W-0006:{subject}='new installation'`",
         )
 
 
@@ -123,8 +123,9 @@ def _forced(facts: ClusterFacts, entry: NodeEntry, known: Known) -> Iterator[Fin
     if cluster_conf(facts) is None:
         yield EXPECTED_VOTES_SET_BY_HAND.finding(
             entry.name,
-            f"no node of the cluster answers: nobody can say what was done without {entry.name}",
-            fix=f"See why: fab cluster.nodes. If all were off together: {_STATED}'the whole site was off'",
+            f"no node is reachable, so it is unknown whether quorum was forced while {entry.name} was off",
+            fix="Find out why the nodes are unreachable: `pvefleet cluster.nodes`. If all nodes were powered off "
+            f"together: `{_STATED}'the whole site was off'`",
         )
         return
     reasons = [] if entry.name in expected.present(facts) else [*_now(facts), *_since(facts, entry, known)]
@@ -132,12 +133,14 @@ def _forced(facts: ClusterFacts, entry: NodeEntry, known: Known) -> Iterator[Fin
         return
     moved = sorted({guest for run in known.runs for guest in _moved_away(run, entry.name)})
     if moved:
-        reasons.append(f"moved to other nodes, and could start here a second time: {', '.join(map(str, moved))}")
+        guests = ", ".join(map(str, moved))
+        reasons.append(f"guests that were moved to other nodes and could start a second time on {entry.name}: {guests}")
     yield EXPECTED_VOTES_SET_BY_HAND.finding(
         entry.name,
-        f"quorum was set by hand without {entry.name}: what it brings back may win",
+        f"quorum was forced without {entry.name}: its outdated copy of /etc/pve could overwrite the cluster's",
         reasons,
-        fix=f"Unplug its cluster network, then: {_STATED}'its cluster network is unplugged'",
+        fix="Disconnect {subject} from the cluster network, then power it on: "
+        f"`{_STATED}'its cluster network is unplugged'`",
     )
 
 
@@ -145,19 +148,19 @@ def _now(facts: ClusterFacts) -> Iterator[str]:
     """Yield how /etc/pve is written without a majority right now."""
     status, configured = expected.view(facts), expected.configured_votes(facts)
     if status is None or configured is None:
-        yield "no node says how many votes are expected"
+        yield "expected votes could not be read on any node"
     elif status.expected_votes < configured:
-        yield f"{count(status.expected_votes, 'vote')} expected, the nodelist has {configured}"
+        yield f"expected votes is {status.expected_votes}, but corosync.conf has {count(configured, 'vote')}"
     for node in facts.seen:
         if node.quorum.value and node.members.value and node.members.value.cluster is None:
-            yield f"{node.name}: its pmxcfs knows of no cluster"
+            yield f"{node.name}: pmxcfs is running in local mode"
 
 
 def _since(facts: ClusterFacts, entry: NodeEntry, known: Known) -> Iterator[str]:
     """Yield the runs that wrote without a majority, and after which nobody has heard of the node."""
     unread = {name for name, _ in known.unread}
     if all(node.name in unread for node in facts.seen):
-        yield "no node's journals could be read"
+        yield "the run journals could not be read on any node"
     heard = last_report(facts, entry.pve_name)
     for run in known.runs:  # the newest first
         if run.header.procedure == "cluster.expected-restore" and state(run.entries) is RunState.DONE:
@@ -208,22 +211,26 @@ def _overwritten(facts: ClusterFacts, entry: NodeEntry) -> Iterator[Finding]:
         if not guest.confirmed:
             unread.setdefault(guest.owner, []).append(job.id)
             continue
-        keep = "fab runbook.run lost-node --set node={node}" if guest.fails_back else "fab replication.disable {job}"
+        keep = "runbook.run lost-node --set node={node}" if guest.fails_back else "replication.disable {job}"
         yield WRITES_NOBODY_ELSE_HAS.finding(
             str(job.guest),
-            f"once {entry.name} is back, replication overwrites what guest {job.guest} wrote there last",
-            [f"{job.id} has never run from {guest.owner}", *([overwrite_cause(guest)] if guest.fails_back else [])],
-            fix=f"Keep it: {keep}. To give it up: fab node.power {{node}} on --accept FOV-W-0020:{{subject}}='why'",
+            f"powering on {entry.name} lets replication overwrite its unreplicated data of guest {job.guest}",
+            [
+                f"replication job {job.id} has never run from {guest.owner}",
+                *([overwrite_cause(guest)] if guest.fails_back else []),
+            ],
+            fix=f"To keep the data: `pvefleet {keep}`. To discard it: "
+            "`pvefleet node.power {node} on --accept FOV-W-0020:{subject}='why'`",
             job=job.id,
             node=entry.name,
         )
     for name, jobs in unread.items():
         yield MEMBER_UNREAD.finding(
             name,
-            f"{name} does not say whether its copies would overwrite last writes on {entry.name}",
-            [f"jobs to {entry.name}: {', '.join(jobs)}"],
-            fix="See why: fab cluster.nodes. To go on without that: fab node.power {node} on --accept "
-            "FOV-W-0024:{subject}='why'",
+            f"{name} could not be read: its replication jobs may overwrite unreplicated data on {entry.name}",
+            [f"replication jobs to {entry.name}: {', '.join(jobs)}"],
+            fix="Find out why {subject} could not be read: `pvefleet cluster.nodes`. To continue without this check: "
+            "`pvefleet node.power {node} on --accept FOV-W-0024:{subject}='why'`",
             node=entry.name,
         )
 

@@ -8,6 +8,7 @@ from rich.text import Text
 
 from pvefleet.core.bmc import Power
 from pvefleet.core.evidence import EvidenceReport, Proof, Rung, Sign
+from pvefleet.evidence.checks import LEVEL_NAMES, probe_name
 from pvefleet.views.console import indented
 from pvefleet.views.findings import print_findings
 
@@ -33,9 +34,11 @@ def print_evidence(report: EvidenceReport, console: Console) -> None:
 
 def _verdict(proof: Proof) -> Text:
     if proof.alive:
-        return Text("alive", "bad")
+        return Text("not down: the node shows signs of life", "bad")
+    level = f"{proof.level.value} ({LEVEL_NAMES[proof.level]})"
     return Text.assemble(
-        (proof.level.value, "good" if proof.suffices else "warn"), f", asked for is {proof.minimum.value}"
+        (level, "good" if proof.suffices else "warn"),
+        f"; required: {proof.minimum.value} ({LEVEL_NAMES[proof.minimum]})",
     )
 
 
@@ -49,11 +52,11 @@ def _print_rung(rung: Rung, console: Console, *, alive: bool) -> None:
 
 def _print_looks(report: EvidenceReport, console: Console) -> None:
     table = Table(box=None, pad_edge=False, header_style="title", padding=(0, 2, 0, 0))
-    for head in ("FROM", "WAY", "TO", "SIGN", ""):
+    for head in ("FROM", "PROBE", "TO", "RESULT", ""):
         table.add_column(head, no_wrap=head != "")
     for look in report.looks:
-        sign = Text(look.sign.value, _SIGN[look.sign])
-        table.add_row(Text(look.vantage), Text(look.way.value), Text(look.place), sign, Text(look.why))
+        sign = Text("no response" if look.sign is Sign.SILENT else look.sign.value, _SIGN[look.sign])
+        table.add_row(Text(look.vantage), Text(probe_name(look.way)), Text(look.place), sign, Text(look.why))
     for reading in report.power:
         power = Text(reading.power.value, _POWER[reading.power])
         table.add_row(Text("BMC"), Text("power"), Text(""), power, Text(reading.why))

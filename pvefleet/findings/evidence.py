@@ -6,67 +6,70 @@ from pvefleet.findings.kind import Kind
 
 SIGN_OF_LIFE = Kind(
     "EVD-E-0001",
-    "a node that should be down shows a sign of life",
-    "Something of the node answered: an address, a link, a peer's view, or its BMC says that it has power. Its "
-    "guests may run. Started elsewhere as well they would write to the same disks.",
-    "See what is wrong with it: fab node.ssh {subject}. To have it down for certain: fab node.power {subject} off",
+    "node that should be down shows a sign of life",
+    "The node responded on an address or a corosync link, another node sees it online, or its BMC reports power on. "
+    "Its guests may still be running. Starting them on another node would let two instances write to the same disks.",
+    "Log in to diagnose the node: `pvefleet node.ssh {subject}`. To make sure that it is down, power it off: "
+    "`pvefleet node.power {subject} off`",
 )
 
 SILENCE_UNPROVEN = Kind(
     "EVD-E-0002",
-    "silence is not proven",
-    "The node was not looked for on every path from two vantage points that can hear: this machine and a peer, or "
-    "two peers. What was not looked at counts as not silent.",
-    "Mend the way to one more node, and look again: fab node.evidence {subject}",
+    "node is not confirmed unresponsive",
+    "A node counts as unresponsive only if all probes fail from two hosts with a working network: this workstation "
+    "and another node, or two other nodes. A probe that could not be run does not count.",
+    "Restore access to one more node, then check again: `pvefleet node.evidence {subject}`",
 )
 
 EVIDENCE_TOO_WEAK = Kind(
     "EVD-E-0003",
-    "the evidence is weaker than asked for",
-    "The node is silent, but a node that is only cut off is silent too. The cluster's policy asks for more.",
-    "Have its BMC cut the power: fab node.power {subject} off",
+    "not enough evidence that the node is down",
+    "The node is unresponsive, but it may only be isolated from the network and still be running its guests. The "
+    "cluster's policy in hosts.toml requires stronger evidence.",
+    "Power the node off through its BMC: `pvefleet node.power {subject} off`",
 )
 
 OFF_BUT_ALIVE = Kind(
     "EVD-W-0004",
-    "BMC says off, the node lives",
-    "The BMC reads off while the node shows signs of life: it is another machine's, or it is wrong. Nothing that "
-    "it says of this node is worth anything.",
-    "Compare serial number and UUID with the BMC's, on {subject}: dmidecode -t system",
+    "BMC reports power off, but the node responds",
+    "The BMC reports power off while the node shows signs of life. Either the BMC belongs to another server or its "
+    "report is wrong, so it cannot be trusted for this node.",
+    "Compare the serial number and UUID that the BMC reports with those on {subject}: `dmidecode -t system`",
 )
 
 OTHER_MACHINES_BMC = Kind(
     "EVD-E-0005",
-    "BMC of another machine",
-    "The BMC that hosts.toml names for this node says that it belongs to a machine of another name. Cutting power "
-    "there would kill the wrong one.",
-    "Correct the bmc of {subject} in hosts.toml, or the host name that its system gave to the BMC. Then: fab "
-    "node.power {subject} status",
+    "BMC belongs to another server",
+    "The BMC that hosts.toml configures for this node reports a different host name. A power-off through this BMC "
+    "would hit the wrong server.",
+    "Correct the bmc table of {subject} in hosts.toml, or the host name that is stored in the BMC. Then check "
+    "again: `pvefleet node.power {subject} status`",
 )
 
 MEMBER_WITH_QUORUM = Kind(
     "EVD-E-0006",
-    "node is a member with quorum",
-    "The node whose power is to be cut is alive and a member of the part of the cluster that has quorum. Its "
-    "guests die with it.",
-    "If it must be, type what is asked for. Else shut it down: fab -H {subject} cluster.exec -- poweroff",
+    "node to be powered off is a quorate member",
+    "The node is running and is a member of the quorate partition. A power-off stops its guests without a shutdown.",
+    "To force the power-off, type the confirmation text. Otherwise shut the node down cleanly: "
+    "`pvefleet -H {subject} cluster.exec -- poweroff`",
     acceptable=True,
 )
 
 OTHERS_WOULD_LOSE_QUORUM = Kind(
     "EVD-E-0007",
-    "the others would lose quorum",
-    "Without the node's vote the rest of the cluster has no quorum: /etc/pve is read-only then, nothing starts or "
-    "changes, and nodes with an armed watchdog reset themselves after a minute.",
-    "If it must be, type what is asked for. Else bring another node back first: fab cluster.status",
+    "remaining nodes would lose quorum",
+    "Without this node's vote, the rest of the cluster is not quorate: /etc/pve becomes read-only, guests cannot be "
+    "started or changed, and nodes with an armed HA watchdog reset themselves after one minute.",
+    "To force the power-off, type the confirmation text. Otherwise bring an offline node back first. List the "
+    "nodes: `pvefleet cluster.status`",
     acceptable=True,
 )
 
 CHANGE_UNDER_WAY = Kind(
     "EVD-W-0008",
-    "a change is under way on the node",
-    "A run holds the node's lease: it may be in the middle of a step there. Cutting the power takes no lease, for "
-    "a stuck run may wait for just that.",
-    "Once the node is off, or back, go on with it: fab run.resume {run}",
+    "a run is in progress on the node",
+    "A pvefleet run holds the node's lease and may be in the middle of a step. A power-off does not wait for the "
+    "lease, because a blocked run may need the node to be powered off.",
+    "When the node is powered off or back online, resume the run: `pvefleet run.resume {run}`",
     acceptable=True,
 )
