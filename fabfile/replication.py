@@ -1,4 +1,4 @@
-"""Jobs of storage replication, and their copies."""
+"""Manage storage replication jobs and their replicas."""
 
 from pvefleet.app.scope import Targets
 from pvefleet.app.task import fleet
@@ -9,25 +9,26 @@ from pvefleet.app.task import fleet
     reads=True,
     local=True,
     help={
-        "guests": "Only their jobs: 100,200-220,web*,@node-X,@tag-X,@pool-X,@running,@stopped; a leading - excludes.",
-        "problems": "Show only the jobs that are not well.",
+        "guests": "Select guests: 100,200-220,web*,@node-X,@tag-X,@pool-X,@running,@stopped; a leading - excludes.",
+        "problems": "Show only jobs that are not OK.",
     },
 )
 def status(c, guests="@all", problems=False):
-    """Show every replication job and its copy.
+    """Show the status of all replication jobs.
 
-    Age of the copy, next run, failures with their reasons. Read from files, each
-    owner's state on its own disk: needs neither quorum nor the API, and never
-    runs pvesr status, which locks and writes. Ages are by the source's own clock,
-    times in its own zone. A job whose source was not read is "not seen", never
-    well. -H narrows it to the jobs of the guests on its nodes.
-    Exit codes: 0 healthy, 2 a selector that is wrong or matches nothing, 4
-    warnings, 5 critical, 11 none read, 13 not clear.
+    Shows the age of each replica, the next run, and failures with their causes.
+    Reads the state file on each source node, so it needs neither quorum nor the
+    API. It never runs pvesr status, which takes locks and writes. Ages use the
+    source node's clock; times are in your time zone. If a source node could not
+    be read, its jobs are "unknown", never "ok". -H selects the jobs of the guests
+    on the given nodes.
+    Exit codes: 0 healthy, 2 invalid selector or no match, 4 warnings, 5 critical,
+    11 no node reachable, 13 unparsable output.
 
-      fab replication.status
-      fab replication.status --problems --watch 10
-      fab replication.status 100,web*
-      fab -H pve01 replication.status
+      pvefleet replication.status
+      pvefleet replication.status --problems --watch 10
+      pvefleet replication.status 100,web*
+      pvefleet -H pve01 replication.status
     """
     from pvefleet.snapshots.lists_command import list_copies
 
@@ -36,10 +37,10 @@ def status(c, guests="@all", problems=False):
 
 @fleet(lists=True, reads=True, local=True, name="list")
 def list_(c):
-    """Show the replication jobs as configured.
+    """List the configured replication jobs.
 
-    Direction, schedule and what it means, rate, comment.
-    Exit codes: as replication.status, for the configuration alone.
+    Shows source, target, schedule and its meaning, rate limit and comment.
+    Exit codes: as replication.status, but only the configuration is checked.
     """
     from pvefleet.facts.section import Section
     from pvefleet.replication.checks import replication_list
@@ -47,15 +48,16 @@ def list_(c):
     return replication_list(c.fleet.facts(Section.REPLICATION))
 
 
-@fleet(reads=True, local=True, help={"job": "One job, such as 100-0: its whole log."})
+@fleet(reads=True, local=True, help={"job": "Show the full log of this job, such as 100-0."})
 def log(c, job=""):
     """Show the log of each job's last run.
 
-    Of every job the last lines, of one job all of it, from the node that ran it.
-    Proxmox VE keeps the last run's log alone, in the node's local time.
-    Exit codes: 0 shown, 2 no such job, 11 its node could not be read.
+    Shows the last lines for every job, or the full log for one job, read from the
+    source node. Proxmox VE keeps only the log of the last run. Its timestamps are
+    in the node's time zone.
+    Exit codes: 0 shown, 2 no such job, 11 the source node could not be read.
 
-      fab replication.log --job 100-0
+      pvefleet replication.log --job 100-0
     """
     from pvefleet.replication.replication_log_command import read_log
 
@@ -67,21 +69,20 @@ def log(c, job=""):
     targets=Targets.NONE,
     help={
         "schedule": "The calendar event, in quotes: '*/15', 'mon..fri 22:00'.",
-        "zone": "The node's time zone, such as Europe/Paris; this machine's by default.",
-        "count": "How many runs to show.",
+        "zone": "The node's time zone, such as Europe/Paris. Default: this workstation's.",
+        "count": "Number of runs to show.",
     },
 )
 def explain_schedule(c, schedule, zone="", count="5"):
-    """Explain a schedule: meaning, runs, traps.
+    """Explain a schedule and show its next runs.
 
-    Without asking any node; also what changes of the clocks do to it. The
-    language looks like systemd's and is not: systemd-analyze calendar is no
-    substitute. What Proxmox VE would refuse is refused here, with what was
-    probably meant.
-    Exit codes: 0 a plain schedule, 4 it means something else than it seems to, 2
-    it is none.
+    Also warns about common mistakes and shows the effect of daylight saving time.
+    No node is contacted. The syntax resembles that of systemd but differs from
+    it, so do not rely on systemd-analyze calendar. A schedule that Proxmox VE
+    would reject is rejected with a suggested correction.
+    Exit codes: 0 valid, 2 invalid, 4 valid but probably not what was intended.
 
-      fab replication.explain-schedule 'mon..fri 22' --zone Europe/Paris
+      pvefleet replication.explain-schedule 'mon..fri 22' --zone Europe/Paris
     """
     from pvefleet.replication.schedule_command import explain
 
@@ -92,25 +93,25 @@ def explain_schedule(c, schedule, zone="", count="5"):
     names=("guest", "target"),
     changes=True,
     help={
-        "guest": "The guest's number.",
-        "target": "The node that is to have the copy.",
-        "schedule": "The calendar event, in quotes; default: '*/15', every 15 minutes.",
-        "rate": "At most so many MB per second.",
-        "comment": "What else is to be known.",
+        "guest": "The guest's VMID.",
+        "target": "The node to replicate to.",
+        "schedule": "The calendar event, in quotes. Default: '*/15' (every 15 minutes).",
+        "rate": "Rate limit in MB/s.",
+        "comment": "A comment for the job.",
     },
 )
 def create(c, guest, target, schedule="", rate="", comment=""):
-    """Keep a copy of a guest on another node.
+    """Create a replication job for a guest.
 
-    A job is made, its number chosen, its next runs shown. Looked at first: that
-    every local volume can be copied, that the target has the storage and room for
-    it, and that nothing on the target would be overwritten. Proxmox VE looks at
-    the volumes alone.
-    Exit codes: 0 done, 2 no such guest, node or schedule, 3 refused, nothing
-    changed, 20 stopped midway.
+    Chooses the job ID and shows the next runs. First checks that every local
+    volume can be replicated, that the target has the storage and enough space,
+    and that no data on the target would be overwritten. Proxmox VE itself checks
+    only the volumes.
+    Exit codes: 0 done, 2 unknown guest or node, or invalid schedule, 3 refused,
+    20 stopped midway.
 
-      fab replication.create 100 pve02 --plan
-      fab replication.create 100 pve02 --schedule 'mon..fri 8:0/5' --rate 50
+      pvefleet replication.create 100 pve02 --plan
+      pvefleet replication.create 100 pve02 --schedule 'mon..fri 8:0/5' --rate 50
     """
     from pvefleet.replication import replication_jobs_command as replication_jobs
 
@@ -121,20 +122,20 @@ def create(c, guest, target, schedule="", rate="", comment=""):
     names=("job",),
     changes=True,
     help={
-        "job": "The job's id, such as 100-0.",
+        "job": "The job ID, such as 100-0.",
         "schedule": "The new calendar event, in quotes.",
-        "rate": "At most so many MB per second, or none.",
-        "comment": "The new comment; '' for none.",
+        "rate": "Rate limit in MB/s, or none to remove the limit.",
+        "comment": "The new comment; '' removes the comment.",
     },
 )
 def update(c, job, schedule="", rate="", comment=None):
     """Change a job's schedule, rate or comment.
 
-    What is not named stays. For another target make another job.
-    Exit codes: 0 done, 2 no such job or schedule, 3 refused, nothing changed, 20
-    stopped midway.
+    Settings that you omit stay unchanged. To change the target, create a new job.
+    Exit codes: 0 done, 2 no such job or invalid schedule, 3 refused, 20 stopped
+    midway.
 
-      fab replication.update 100-0 --rate none
+      pvefleet replication.update 100-0 --rate none
     """
     from pvefleet.replication import replication_jobs_command as replication_jobs
 
@@ -144,47 +145,46 @@ def update(c, job, schedule="", rate="", comment=None):
 @fleet(
     names=("job", "text"),
     changes=True,
-    help={"job": "The job's id, such as 100-0.", "text": "The new calendar event, in quotes."},
+    help={"job": "The job ID, such as 100-0.", "text": "The new calendar event, in quotes."},
 )
 def schedule(c, job, text):
-    """Change when a replication job runs.
+    """Change the schedule of a replication job.
 
-    Shows its next three runs by the clock of the node that runs it.
+    Shows the next three runs in the time zone of the source node.
     Exit codes: as replication.update.
 
-      fab replication.schedule 100-0 '*/5'
+      pvefleet replication.schedule 100-0 '*/5'
     """
     from pvefleet.replication import replication_jobs_command as replication_jobs
 
     return replication_jobs.update(c.fleet, job, schedule=text, rate="", comment=None)
 
 
-@fleet(names=("job",), changes=True, help={"job": "The job's id, such as 100-0."})
+@fleet(names=("job",), changes=True, help={"job": "The job ID, such as 100-0."})
 def enable(_c, job):
-    """Let a disabled replication job run again.
+    """Enable a replication job.
 
-    Unless its next run takes away what only its target has. A run makes the
-    target an exact copy. After a failover that is the old node, with everything
-    it wrote after its last run: keep what is needed of it first, or give it up by
-    --accept.
+    Refuses if the next run would overwrite data that exists only on the target.
+    After a failover, the target is the guest's old node, which may still hold
+    unreplicated data. Salvage that data first, or discard it with --accept.
     Exit codes: as replication.update.
 
-      fab replication.enable 100-0 --plan
+      pvefleet replication.enable 100-0 --plan
     """
     from pvefleet.replication.replication_change import EnableJob
 
     return EnableJob(job)
 
 
-@fleet(names=("job",), changes=True, help={"job": "The job's id, such as 100-0."})
+@fleet(names=("job",), changes=True, help={"job": "The job ID, such as 100-0."})
 def disable(_c, job):
-    """Keep a replication job from running.
+    """Disable a replication job.
 
-    A run that has begun goes on. It stands as a warning until it is enabled
-    again.
+    A run in progress continues. The job is reported as a warning until it is
+    enabled again.
     Exit codes: as replication.update.
 
-      fab replication.disable 100-0
+      pvefleet replication.disable 100-0
     """
     from pvefleet.replication.replication_change import DisableJob
 
@@ -195,38 +195,38 @@ def disable(_c, job):
     names=("job",),
     changes=True,
     help={
-        "job": "The job's id, such as 100-0.",
-        "keep": "Keep the copy. Also where the target is away, which deleting it would need.",
-        "forget": "Strike the job from the file and clean up nothing: where the guest, its node or the target is gone.",
+        "job": "The job ID, such as 100-0.",
+        "keep": "Keep the replica. This also works while the target node is offline.",
+        "forget": "Only remove the job from replication.cfg. Use this if the guest, its node or the target is lost.",
     },
 )
 def delete(_c, job, keep=False, forget=False):
-    """Remove a replication job and its copy.
+    """Remove a replication job and its replica.
 
-    Waits until both are gone; the plan says what becomes of the copy. The
-    scheduler of the guest's node does it, within some minutes. Where it never
-    would, that is refused.
-    Exit codes: 0 gone, 2 no such job, 3 refused, nothing changed, 21 marked for
-    removal, and still there.
+    The scheduler on the guest's node removes both within a few minutes, and this
+    command waits for it. The plan shows what happens to the replica. Refuses if
+    the scheduler cannot complete the removal.
+    Exit codes: 0 removed, 2 no such job, 3 refused, 21 marked for removal but
+    still present.
 
-      fab replication.delete 100-0 --plan
-      fab replication.delete 100-0 --keep
+      pvefleet replication.delete 100-0 --plan
+      pvefleet replication.delete 100-0 --keep
     """
     from pvefleet.replication import replication_jobs_command as replication_jobs
 
     return replication_jobs.delete(job, keep=keep, forget=forget)
 
 
-@fleet(names=("job",), changes=True, help={"job": "The job's id, such as 100-0."})
+@fleet(names=("job",), changes=True, help={"job": "The job ID, such as 100-0."})
 def run(_c, job):
-    """Run a replication job now, and wait for it.
+    """Run a replication job now and wait for it.
 
-    What the guest had written when it began is on the target then. Its node's
-    scheduler runs it at its next pass. A job that it would pass over is refused,
-    with the reason.
-    Exit codes: 0 copied, 2 no such job, 3 refused, 21 the run has failed.
+    Afterwards, the target has all data that the guest wrote before the run began.
+    The scheduler on the source node starts the run within a minute. Refuses, with
+    the reason, if the scheduler would skip the job.
+    Exit codes: 0 replicated, 2 no such job, 3 refused, 21 replication failed.
 
-      fab replication.run 100-0
+      pvefleet replication.run 100-0
     """
     from pvefleet.replication.replication_run import RunJob
 
@@ -238,20 +238,21 @@ def run(_c, job):
     changes=True,
     help={
         "file": "A TOML file of [[copies]] tables.",
-        "prune": "Delete jobs that it does not ask for, and the copies.",
+        "prune": "Delete the jobs that the file does not declare, and their replicas.",
     },
 )
 def apply(c, file, prune=False):
-    """Make the replication jobs as a file asks.
+    """Apply replication jobs declared in a file.
 
-    Makes, changes and removes them; a second run finds nothing to do. Each
-    [[copies]] table names guests as --guests does, the nodes that are to have
-    their disks, and a schedule: so it still holds after a migration.
-    docs/replication.md shows one.
-    Exit codes: 0 done, or nothing to do; 2 the file is not right; 3 refused,
-    nothing changed; 20 stopped midway.
+    Creates, updates and, with --prune, removes jobs until they match the file.
+    Each [[copies]] table has guests (a selector, as for --guests) and nodes (a
+    list of the nodes that must have the disks). Optional keys are schedule, rate,
+    comment and disabled. The file names no direction, so it stays valid after a
+    migration.
+    Exit codes: 0 done or nothing to do, 2 invalid file, 3 refused, 20 stopped
+    midway.
 
-      fab replication.apply copies.toml --plan
+      pvefleet replication.apply copies.toml --plan
     """
     from pvefleet.replication import replication_jobs_command as replication_jobs
 

@@ -4,109 +4,112 @@ from pvefleet.findings.kind import Kind
 
 NOTHING_TO_COPY = Kind(
     "JOB-E-0001",
-    "the guest has nothing that could be copied",
-    "Only volumes on local ZFS are replicated: none of the guest's is there, or all are left out (replicate=0).",
-    "Move its disks to a ZFS storage. Which it has, on {node}: {change}",
+    "guest has no volumes to replicate",
+    "Only volumes on local ZFS storage can be replicated. The guest has none, or all are excluded with replicate=0.",
+    "Move the guest's disks to a ZFS storage. List its disks on {node}: `{change}`",
 )
 
 TARGET_WITHOUT_STORAGE = Kind(
     "JOB-E-0002",
-    "the target does not have the storage",
-    "A copy goes to the storage of the same name, on the pool of the same name. Proxmox VE makes the job all the "
-    "same, and every run fails.",
-    "Make the pool there, or let storage.cfg name the node for the storage. On {subject}: zpool list; pvesm status",
+    "storage is not available on the replication target",
+    "Replication requires a storage and a ZFS pool of the same name on the target node. Proxmox VE creates the job "
+    "without them, but every run fails.",
+    "Create the pool on the target node, or add the node to the storage in storage.cfg. Check both on {subject}: "
+    "`zpool list; pvesm status`",
 )
 
 COPIES_DO_NOT_FIT = Kind(
     "JOB-E-0003",
-    "the copies do not fit on the target",
-    "The first run sends everything, snapshots included, and reserves as much as the source does. A pool that runs "
-    "full stops whatever else writes to it.",
-    "Choose another node, or make room. On {subject}: zfs list -o name,used,available -S used",
+    "not enough space for the replicas on the target",
+    "The first run sends all data, including snapshots, and reserves as much space as on the source. A full pool "
+    "stops everything else that writes to it.",
+    "Choose another node, or free up space. Show the usage on {subject}: `zfs list -o name,used,available -S used`",
     acceptable=True,
 )
 
 TARGET_HAS_OTHER_VOLUME = Kind(
     "JOB-E-0004",
-    "the target has another volume of that name",
-    "It shares no snapshot with the guest's own, so nothing can be sent on top of it, and every run fails (No "
-    "common base snapshot).",
-    "Look at what it is, and set it aside. On {node}: zfs rename {dataset} {aside}",
+    "replication target has an unrelated volume of the same name",
+    "The volume on the target shares no snapshot with the guest's volume, so every run fails with 'No common base "
+    "snapshot'.",
+    "Check what the volume contains, then rename it on {node}: `zfs rename {dataset} {aside}`",
 )
 
 RUN_TAKES_DATA_AWAY = Kind(
     "JOB-E-0005",
-    "the next run takes data away on the target",
-    "The target holds writes or snapshots that the source does not have: the guest ran there, or that copy was "
-    "ahead. A run rolls it back to what both have, and nothing brings the rest back. A few kilobytes in the file "
-    "system of a container may come from nothing but having been mounted.",
-    "Add --accept JOB-E-0005:{subject}='why' to give it up; or keep it first: fab guest.salvage --node {node} "
-    "--guests {guest}",
+    "next replication would overwrite data on the target",
+    "The target has data or snapshots that the source does not have, because the guest ran on the target or that "
+    "replica was newer. A run rolls the target back to the last common snapshot, and the rest is lost permanently. "
+    "For a container, a difference of a few kilobytes can result from merely mounting the file system.",
+    "To discard the data, add --accept JOB-E-0005:{subject}='why'. To keep it, salvage it first: "
+    "`pvefleet guest.salvage --node {node} --guests {guest}`",
     acceptable=True,
     singly=True,
 )
 
 COPY_MAY_NOT_WORK = Kind(
     "JOB-W-0006",
-    "it is not known whether the copy would work",
-    "The guest's configuration, or a node's pools, were not read: whether the storage is there, the copy fits, and "
-    "nothing on the target is overwritten, nobody could look at.",
-    "Bring the node back first, or accept it for {subject}: fab cluster.nodes",
+    "replication pre-checks could not be completed",
+    "The guest's configuration or a node's ZFS pools could not be read. It is unknown whether the target has the "
+    "storage and enough space, and whether data on the target would be overwritten.",
+    "Make the node readable first, or add --accept JOB-W-0006:{subject}='why'. Check the nodes: "
+    "`pvefleet cluster.nodes`",
     acceptable=True,
 )
 
 JOB_SCHEDULE = Kind(
     "JOB-I-0007",
-    "when the job runs",
-    "The next three runs, in the zone of the node that the guest is on.",
-    "What it means, and its next runs: fab replication.explain-schedule {schedule}",
+    "next runs of the replication job",
+    "The next three runs are shown in the time zone of the guest's node.",
+    "Explain the schedule and show more runs: `pvefleet replication.explain-schedule {schedule}`",
 )
 
 NOBODY_REMOVES_JOB = Kind(
     "JOB-E-0008",
-    "nobody would remove the job",
-    "The scheduler of the guest's node removes a job, and the copy on its target with it. Without that node, or "
-    "without the target, the job would stay marked for removal for ever.",
-    "Bring the node back; or keep the copy, with --keep, where only the target is away. To clean up nothing: fab "
-    "replication.delete {subject} --forget",
+    "replication job cannot be removed now",
+    "The scheduler on the guest's node removes a job and its replica. Without that node or the target node, the job "
+    "would stay marked for removal indefinitely.",
+    "Bring the node back online. If only the target is offline, use --keep to keep the replica. To remove the job "
+    "without any cleanup: `pvefleet replication.delete {subject} --forget`",
 )
 
 FATE_OF_COPY = Kind(
     "JOB-I-0009",
-    "what becomes of the copy",
-    "A job is removed with its copy, unless that is to be kept.",
-    "All copies that there are: fab replication.status",
+    "effect of the job's removal on its replica",
+    "Removing a replication job also deletes its replica, unless --keep or --forget is given.",
+    "List all replicas: `pvefleet replication.status`",
 )
 
 JOB_WOULD_NOT_RUN = Kind(
     "JOB-E-0010",
-    "the job would not run",
-    "It is disabled or being removed, its target is offline, or the node of its guest has no quorum: the scheduler "
-    "passes over it, and says nothing.",
-    "See what it waits for: fab replication.status",
+    "replication job cannot run now",
+    "The job is disabled or being removed, its target is offline, or the guest's node is not quorate. The scheduler "
+    "skips such a job without a message.",
+    "Check the state of the job: `pvefleet replication.status`",
 )
 
 JOBS_NOT_ASKED_FOR = Kind(
     "JOB-I-0011",
-    "jobs that the file does not ask for",
-    "They are left as they are.",
-    "Add them to the file, or let --prune delete them, with their copies. What they are: fab replication.list",
+    "replication jobs are not declared in the file",
+    "The file given to replication.apply does not declare these jobs. They are left unchanged.",
+    "Add the jobs to the file, or use --prune to delete them and their replicas. List the jobs: "
+    "`pvefleet replication.list`",
 )
 
 LAST_COPY_WOULD_GO = Kind(
     "JOB-E-0012",
-    "the last copy of a guest's data would go",
-    "No other node was seen to have the guest's disks as they are there: it lacks them, was not read, or has older "
-    "or other ones. No command of this tool takes that away, whatever is accepted.",
-    "Bring back the node that has to answer; or run the guest from its copy, by the command in: fab "
-    "replication.status --guests {subject}",
+    "the last copy of a guest's data would be deleted",
+    "No other node is confirmed to have this state of the guest's disks: the other nodes lack the disks, could not "
+    "be read, or have older or different data. pvefleet never deletes the last copy, even with --accept.",
+    "Bring back the node that could not be read, or start the guest from its replica with the command shown by: "
+    "`pvefleet replication.status --guests {subject}`",
 )
 
 ENCRYPTED_NOT_SENDABLE = Kind(
     "JOB-E-0013",
-    "an encrypted disk cannot be sent",
-    "Before libpve-storage-perl 9.1.3 a node cannot send a disk on an encrypted ZFS dataset, and every run fails. "
-    "One that takes it may store it unencrypted.",
-    "Both nodes need it, {source} and {target}. On each, beginning on {target}: apt update && apt full-upgrade",
+    "encrypted disk cannot be replicated",
+    "With libpve-storage-perl older than 9.1.3, a source node cannot send a disk from an encrypted ZFS dataset, so "
+    "every run fails. A target node with such a version may store the disk unencrypted.",
+    "Upgrade both {source} and {target}. Run on each node, starting on {target}: `apt update && apt full-upgrade`",
 )
 """Every kind of finding about changes of replication jobs."""

@@ -160,7 +160,7 @@ def log_owner(facts: ClusterFacts, job: str) -> str | None:
     if job not in known and job not in kept:
         require_read(facts, "replication.jobs")
         names = ", ".join(sorted(known)[:12]) or "none"
-        raise UsageError(f"there is no replication job {job!r}", hint=f"jobs: {names}")
+        raise UsageError(f"replication job {job!r} does not exist", hint=f"existing jobs: {names}")
     holders = (owner.name for owner in view.owners.values() if job in (owner.logs or {}))
     return view.node_of(int(job.partition("-")[0])) or next(holders, None)
 
@@ -186,15 +186,15 @@ def replication_log(facts: ClusterFacts, *, job: str = "", whole: Sequence[str] 
 
 def _log(view: ReplicationView, job: str, whole: Sequence[str] | None, *, one: bool) -> LogRow:
     node = view.node_of(int(job.partition("-")[0])) or None
-    note = "" if node else "its guest does not exist" if view.guests is not None else "no guest list was read"
+    note = "" if node else "the guest does not exist" if view.guests is not None else "the guest list could not be read"
     holders = [owner for owner in view.owners.values() if job in (owner.logs or {})]
     if node is None and holders:
         node = holders[0].name
     owner = view.owners.get(node or "")
     if owner is None or owner.logs is None:
         stale = [holder.name for holder in holders if holder.name != node]
-        older = f"; an older run's log is on {', '.join(stale)}" if stale else ""
-        return LogRow(job, node, LogEnd.NOT_SEEN, (), False, (note or f"{node} was not read") + older)
+        older = f"; the log of an older run is on {', '.join(stale)}" if stale else ""
+        return LogRow(job, node, LogEnd.NOT_SEEN, (), False, (note or f"{node} could not be read") + older)
     kept = owner.logs.get(job, ())
     lines = tuple(whole) if whole is not None else kept
     if not lines:

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import hint_at
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_list import universe
@@ -79,7 +80,8 @@ def difference(
             taken.add(place.job)
             continue
         if job.remove_job:
-            raise Refused(f"{job.id} is just being removed", hint="fab replication.status")
+            hint = f"wait until the job is gone: {PROGRAM} replication.status"
+            raise Refused(f"replication job {job.id} is being removed", hint=hint)
         before = settings_of(job)
         after = entry.settings if entry.comments else replace(entry.settings, comment=before.comment)
         if after != before:
@@ -97,16 +99,18 @@ def _wanted(
     for entry in entries:
         unknown = [node for node in entry.nodes if view.nodes is not None and node not in view.nodes]
         if unknown:
-            raise UsageError(f"{unknown[0]} is no node of the cluster", hint=hint_at(unknown[0], view.nodes or ()))
+            raise UsageError(f"{unknown[0]} is not a cluster node", hint=hint_at(unknown[0], view.nodes or ()))
         selection = everybody.select(parse(entry.guests))
         if selection.unsure:
             vmid, term = selection.unsure[0]
-            raise Refused(f"whether {term!r} means guest {vmid} is not known: nobody could say")
+            raise Refused(
+                f"cannot determine whether {term!r} selects guest {vmid}: the required data could not be read"
+            )
         for vmid in selection.vmids:
             source = view.node_of(vmid)
             for node in entry.nodes:
                 if (vmid, node) in found:
-                    raise UsageError(f"the copy of guest {vmid} on {node} is asked for twice")
+                    raise UsageError(f"the file declares a replica of guest {vmid} on {node} twice")
                 if node != source:
                     found[vmid, node] = source, entry
     return found

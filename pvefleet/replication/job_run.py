@@ -8,6 +8,7 @@ from parsers.replication_cfg import ReplicationJob
 from parsers.replication_state import ReplicationState
 from pvefleet.cluster.verdict import MET, Verdict, lost, unmet
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import span
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.jobs import JOB_WOULD_NOT_RUN
@@ -28,22 +29,22 @@ def would_not_run(view: ReplicationView, job: ReplicationJob, owner: str) -> Ite
     """Yield why the scheduler would pass over a job, however it is asked."""
     node = view.owners.get(owner)
     if job.remove_job:
-        because = "it is being removed"
+        because = "the job is being removed"
     elif job.disabled:
-        because = f"it is disabled: fab replication.enable {job.id}"
+        because = f"the job is disabled; enable it with {PROGRAM} replication.enable {job.id}"
     elif stuck := cannot_run(view, job, owner):
         because = stuck
     elif node is None or node.states is None:
-        because = f"the state of {owner}, which runs it, was not read"
+        because = f"the replication state of source node {owner} could not be read"
     elif node.quorate is None:
-        because = f"it was not seen whether {owner}, which runs it, has quorum"
+        because = f"it is unknown whether source node {owner} is quorate"
     elif not node.quorate:
-        because = f"{owner}, which runs it, has no quorum"
+        because = f"source node {owner} is not quorate"
     elif copies_to(view, job) not in (node.members or ()):
-        because = f"its target {copies_to(view, job)} is offline"
+        because = f"target node {copies_to(view, job)} is offline"
     else:
         return
-    yield JOB_WOULD_NOT_RUN.finding(job.id, f"{job.id} would not run: {because}")
+    yield JOB_WOULD_NOT_RUN.finding(job.id, f"replication job {job.id} cannot run: {because}")
 
 
 def last_begun(view: ReplicationView, place: JobPlace) -> tuple[int, bool]:
@@ -67,29 +68,29 @@ def has_ended(facts: ClusterFacts, *, place: JobPlace, begun: int) -> Verdict:
     """Is the run that began then over, whatever came of it?"""
     owner = _owner(facts, place)
     if owner is None or owner.states is None or owner.running is None:
-        return unmet(f"the state of {place.owner} was not read")
+        return unmet(f"the replication state of {place.owner} could not be read")
     state = _state(owner, place)
     if state is None or state.last_try != begun or place.key not in owner.running:
         return MET
-    return unmet(f"it has run for {_since(owner, begun)}")
+    return unmet(f"replication job {place.job} has been running for {_since(owner, begun)}")
 
 
 def has_copied(facts: ClusterFacts, *, place: JobPlace, since: int) -> Verdict:
     """Has a run succeeded that began later than *since*? One that has failed ends the waiting."""
     owner = _owner(facts, place)
     if owner is None or owner.states is None:
-        return unmet(f"the state of {place.owner} was not read")
+        return unmet(f"the replication state of {place.owner} could not be read")
     state = _state(owner, place)
     if state is None or state.last_try <= since:
-        return unmet(f"the scheduler of {place.owner} has not begun it yet: it looks once a minute")
+        return unmet(f"pvescheduler on {place.owner} has not started job {place.job} yet; it checks once a minute")
     if state.last_sync > since:
         return MET
     if owner.running and place.key in owner.running:
-        return unmet(f"it has run for {_since(owner, state.last_try)}")
+        return unmet(f"replication job {place.job} has been running for {_since(owner, state.last_try)}")
     if not state.fail_count:
-        return unmet("its run has just ended")
+        return unmet(f"replication job {place.job} has just ended; waiting for its result")
     log = why((owner.logs or {}).get(place.job, ()))
-    return lost(f"it has failed: {reason(state.error or '', log)}")
+    return lost(f"replication job {place.job} failed: {reason(state.error or '', log)}")
 
 
 def _since(owner: Owner, begun: float) -> str:

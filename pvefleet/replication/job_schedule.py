@@ -8,6 +8,7 @@ from functools import lru_cache
 
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.findings.jobs import JOB_SCHEDULE
 from pvefleet.findings.replication import SCHEDULE_MISLEADING
 from pvefleet.guests.replication_view import ReplicationView
@@ -31,7 +32,8 @@ def plain_schedule(text: str, *, now: int) -> str:
     """Return a calendar event as it goes into a job. An error where Proxmox VE would refuse it, or it never comes."""
     schedule = read_schedule(text)
     if schedule.next_after(now, UTC) is None:
-        raise UsageError(f"{schedule.text!r} never comes", hint="fab replication.explain-schedule tries one out")
+        hint = f"test a schedule: {PROGRAM} replication.explain-schedule SCHEDULE"
+        raise UsageError(f"the schedule {schedule.text!r} has no future runs", hint=hint)
     return schedule.text
 
 
@@ -40,13 +42,15 @@ def schedule_findings(view: ReplicationView, job: str, node: str, text: str) -> 
     schedule, odd = _read(text)
     owner = view.owners.get(node)
     if odd:
-        yield SCHEDULE_MISLEADING.finding(job, f"the schedule {text} is not what it seems", odd, schedule=text)
+        message = f"the schedule {text} of replication job {job} may not run when you expect"
+        yield SCHEDULE_MISLEADING.finding(job, message, odd, schedule=text)
     zone = owner.zone if owner else None
     if owner is None or (zone is None and not schedule.utc):
         return
-    name = "" if schedule.utc or zone is None else f", by the clock of {node} ({zone.name or 'its own zone'})"
+    name = "" if schedule.utc or zone is None else f", in the time zone of {node} ({zone.name or 'local time'})"
     runs = _runs(schedule, int(owner.clock), UTC if zone is None else zone.zone)
-    yield JOB_SCHEDULE.finding(job, f"{job} runs {meaning(schedule)}{name}; next:", runs, schedule=text)
+    message = f"replication job {job} runs {meaning(schedule)}{name}; next runs:"
+    yield JOB_SCHEDULE.finding(job, message, runs, schedule=text)
 
 
 @lru_cache(maxsize=256)

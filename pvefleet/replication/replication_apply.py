@@ -9,7 +9,8 @@ from typing import ClassVar
 
 from pvefleet.cluster.ssh_trust import strangers
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import count
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.words import count, listed
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -56,7 +57,7 @@ class ApplyJobs(Procedure[Premise]):
     name: ClassVar[str] = "replication.apply"
     reads: ClassVar[frozenset[Section]] = COPY_READS | {Section.GUESTS, Section.HOST_KEY}
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = "fab replication.status"
+    status_command: ClassVar[str] = f"{PROGRAM} replication.status"
 
     entries: tuple[Declaration, ...]
     prune: bool = False
@@ -65,21 +66,34 @@ class ApplyJobs(Procedure[Premise]):
     @property
     def summary(self) -> str:
         """What it does."""
-        return "make the replication jobs what the file asks for"
+        return "apply the replication jobs declared in the file"
 
     @property
     def idle(self) -> str:
         """Why nothing has to be done, where there is no step."""
-        return "the replication jobs are what the file asks for"
+        return "the replication jobs already match the file"
 
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab replication.status"
+        return f"{PROGRAM} replication.status"
 
     def asks(self, premise: Premise) -> str:
         """Return what has to be typed where copies are deleted: how many."""
-        return f"delete {len(premise.surplus)} copies" if premise.surplus else ""
+        return f"delete {count(len(premise.surplus), 'replica')}" if premise.surplus else ""
+
+    def alternative_confirmations(self, premise: Premise) -> tuple[str, ...]:
+        """Return the text that release 0.2.0 asked for."""
+        return (f"delete {len(premise.surplus)} copies",) if premise.surplus else ()
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Return the jobs whose replicas are deleted."""
+        if not premise.surplus:
+            return ()
+        return (
+            f"the replicas of these jobs are deleted: {listed([job.id for job in premise.surplus])}",
+            "the guests are not interrupted, but can no longer fail over to those targets",
+        )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what speaks against each job, and which ones nobody asks for."""
@@ -103,7 +117,7 @@ class ApplyJobs(Procedure[Premise]):
             yield from last_copy.findings(facts, last_copy.copies_of(view, [job.id for job in others]))
         elif others:
             names = [f"{job.id} to {job.target}" for job in others]
-            message = f"the file does not ask for {count(len(names), 'job')}"
+            message = f"the file does not declare {count(len(names), 'existing replication job')}"
             yield JOBS_NOT_ASKED_FOR.finding(facts.cluster or "cluster", message, names)
 
     def premise(self, facts: ClusterFacts) -> Premise:

@@ -9,6 +9,7 @@ from typing import ClassVar
 
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -39,14 +40,14 @@ class _ChangeJob(Procedure[Premise]):
 
     reads: ClassVar[frozenset[Section]] = frozenset({Section.REPLICATION})
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = "fab replication.status"
+    status_command: ClassVar[str] = f"{PROGRAM} replication.status"
 
     job: str
 
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab replication.status"
+        return f"{PROGRAM} replication.status"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
         """Yield what speaks against it: nothing."""
@@ -57,7 +58,7 @@ class _ChangeJob(Procedure[Premise]):
         view = replication_jobs.known_view(facts)
         job = replication_jobs.job_called(view, self.job)
         if job.remove_job:
-            raise Refused(f"{job.id} is being removed")
+            raise Refused(f"replication job {job.id} is being removed")
         through, target = replication_jobs.through(view, job.guest), replication_jobs.copies_to(view, job)
         return Premise(through, view.node_of(job.guest), target, settings_of(job))
 
@@ -75,12 +76,12 @@ class UpdateJob(_ChangeJob):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"change replication job {self.job}"
+        return f"update replication job {self.job}"
 
     @property
     def idle(self) -> str:
         """Why nothing has to be done, where there is no step."""
-        return f"{self.job} has these settings"
+        return f"replication job {self.job} already has these settings"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield when the new schedule comes, and what is odd about it."""
@@ -116,12 +117,12 @@ class DisableJob(_ChangeJob):
     @property
     def idle(self) -> str:
         """Why nothing has to be done, where there is no step."""
-        return f"{self.job} is disabled"
+        return f"replication job {self.job} is already disabled"
 
     @property
     def afterwards(self) -> tuple[str, ...]:
         """It is a standing warning until it is taken back."""
-        return (f"its copy ages until fab replication.enable {self.job}",)
+        return (f"The replica is not updated until you enable the job again: {PROGRAM} replication.enable {self.job}",)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield the one step; none where the job is disabled already."""
@@ -146,7 +147,7 @@ class EnableJob(_ChangeJob):
     @property
     def idle(self) -> str:
         """Why nothing has to be done, where there is no step."""
-        return f"{self.job} is enabled"
+        return f"replication job {self.job} is already enabled"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what the next run would take away, and that nobody knows."""

@@ -9,6 +9,7 @@ from typing import ClassVar
 from pvefleet.cluster.ssh_trust import strangers
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -35,7 +36,7 @@ class CreateJob(Procedure[Premise]):
     name: ClassVar[str] = "replication.create"
     reads: ClassVar[frozenset[Section]] = COPY_READS | {Section.HOST_KEY}
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = "fab replication.status"
+    status_command: ClassVar[str] = f"{PROGRAM} replication.status"
 
     guest: int
     target: str
@@ -49,14 +50,14 @@ class CreateJob(Procedure[Premise]):
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab replication.status --watch 10"
+        return f"{PROGRAM} replication.status --watch 10"
 
     @property
     def afterwards(self) -> tuple[str, ...]:
         """The first run is the scheduler's."""
         if self.settings.disabled:
             return ()
-        return ("the first run begins within a minute, and sends the whole guest",)
+        return ("The first replication starts within a minute and sends the guest's disks in full.",)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what would make its runs fail, and when they are."""
@@ -74,13 +75,15 @@ class CreateJob(Procedure[Premise]):
         view = replication_jobs.known_view(facts)
         source = replication_jobs.owner_of(view, self.guest)
         if view.nodes is not None and self.target not in view.nodes:
-            raise Refused(f"{self.target} is no node of the cluster")
+            raise Refused(f"{self.target} is not a cluster node")
         if source == self.target:
-            raise Refused(f"guest {self.guest} is on {self.target} itself")
+            raise Refused(f"cannot replicate guest {self.guest} to {self.target}: the guest is on that node")
         for job in view.jobs:
             if job.guest == self.guest and replication_jobs.copies_to(view, job) == self.target:
-                going = " and is being removed" if job.remove_job else f": fab replication.update {job.id}"
-                raise Refused(f"{job.id} copies guest {self.guest} to {self.target} already{going}")
+                message = f"job {job.id} already replicates guest {self.guest} to {self.target}"
+                if job.remove_job:
+                    raise Refused(f"{message} and is being removed")
+                raise Refused(message, hint=f"change the existing job: {PROGRAM} replication.update {job.id}")
         pve_name = next((node.pve_name for node in facts.nodes if node.name == self.target), self.target)
         job_id = self._id(view)
         copied = bool(copied_already(facts, [JobPlace(job_id, source, self.target)]))

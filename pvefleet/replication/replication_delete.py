@@ -8,6 +8,7 @@ from typing import ClassVar
 
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import size
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -25,18 +26,18 @@ def removal_findings(view: ReplicationView, job: ReplicationJob, *, deletes: boo
     node = view.node_of(job.guest)
     owner = view.owners.get(node)
     if not node:
-        why = f"guest {job.guest} does not exist, and only its node would remove the job"
+        why = f"guest {job.guest} does not exist, so no node would carry out the removal"
     elif owner is None:
-        why = f"{node}, which runs the job, was not read"
+        why = f"source node {node} could not be read"
     elif owner.quorate is None:
-        why = f"it was not seen whether {node}, which runs the job, has quorum"
+        why = f"it is unknown whether source node {node} is quorate"
     elif not owner.quorate:
-        why = f"{node}, which runs the job, has no quorum"
+        why = f"source node {node} is not quorate"
     elif deletes and copies_to(view, job) not in (owner.members or ()):
-        why = f"{copies_to(view, job)}, which has the copy, is no member"
+        why = f"target node {copies_to(view, job)}, which has the replica, is offline"
     else:
         return
-    yield NOBODY_REMOVES_JOB.finding(job.id, f"{job.id} would not be removed: {why}")
+    yield NOBODY_REMOVES_JOB.finding(job.id, f"cannot remove replication job {job.id}: {why}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +55,7 @@ class DeleteJob(Procedure[Premise]):
     name: ClassVar[str] = "replication.delete"
     reads: ClassVar[frozenset[Section]] = COPY_READS
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = "fab replication.status"
+    status_command: ClassVar[str] = f"{PROGRAM} replication.status"
 
     job: str
     how: Removal = Removal.DELETE
@@ -67,12 +68,29 @@ class DeleteJob(Procedure[Premise]):
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab replication.status"
+        return f"{PROGRAM} replication.status"
 
     @property
     def confirmation(self) -> str:
         """The job's id has to be typed where its copy is deleted."""
-        return f"delete the copy of {self.job}" if self.how is Removal.DELETE else ""
+        return f"delete the replica of {self.job}" if self.how is Removal.DELETE else ""
+
+    def alternative_confirmations(self, premise: Premise) -> tuple[str, ...]:  # noqa: ARG002
+        """Return the text that release 0.2.0 asked for."""
+        return (f"delete the copy of {self.job}",) if self.how is Removal.DELETE else ()
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Return what the guest loses with this job."""
+        view = replication_jobs.known_view(facts)
+        job = replication_jobs.job_called(view, self.job)
+        target = copies_to(view, job)
+        if self.how is not Removal.DELETE:
+            return (f"guest {job.guest} is no longer replicated to {target}",)
+        remaining = _other_targets(view, job)
+        return (
+            f"guest {job.guest} is not interrupted, but can no longer fail over to {target}",
+            f"replicas that remain: {', '.join(remaining)}" if remaining else f"guest {job.guest} has no other replica",
+        )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what becomes of the copy, and why nobody would remove the job."""
@@ -98,11 +116,14 @@ class DeleteJob(Procedure[Premise]):
         yield Lane((delete_step((premise.job,), self.how, through=premise.through),))
 
 
-_STAYS = "stays, and ages"
+_STAYS = "is kept, but no longer updated"
 _FATES = {
-    Removal.DELETE: ("is deleted", ()),
-    Removal.KEEP: (_STAYS, ("it has to be deleted before a new job to that node: they share no snapshot then",)),
-    Removal.FORGET: (_STAYS, ("so do the job's snapshots on both sides: a new job to that node goes on from them",)),
+    Removal.DELETE: ("will be deleted", ()),
+    Removal.KEEP: (
+        _STAYS,
+        ("delete the replica before you create a new job to that node: no common snapshot remains",),
+    ),
+    Removal.FORGET: (_STAYS, ("the job's snapshots are kept on both nodes, so a new job can continue from them",)),
 }
 """What becomes of the copy, and what follows from that."""
 
@@ -113,11 +134,15 @@ def _fate(facts: ClusterFacts, view: ReplicationView, job: ReplicationJob, how: 
     conf, pool = view.configs.get(job.guest), pool_of(facts, target)
     volumes = copied_volumes(job.guest, conf, view.storages) if conf and view.storages else {}
     if pool is None or not volumes:
-        evidence = [f"what {target} has of it was not seen"]
+        evidence = [f"the guest's volumes on {target} could not be read"]
     else:
         there = [pool.datasets[name] for name in volumes.values() if name in pool.datasets]
-        evidence = [f"{one.name}: {size(one.used)}" for one in there] or [f"{target} has no copy"]
-    others = sorted({copies_to(view, one) for one in view.jobs if one.guest == job.guest and one.id != job.id})
+        evidence = [f"{one.name}: {size(one.used)}" for one in there] or [f"{target} has no replica"]
     outcome, consequences = _FATES[how]
-    evidence += [f"other copies: {', '.join(others) or 'none'}", *consequences]
-    return FATE_OF_COPY.finding(job.id, f"the copy on {target} {outcome}", evidence)
+    evidence += [f"other replicas: {', '.join(_other_targets(view, job)) or 'none'}", *consequences]
+    return FATE_OF_COPY.finding(job.id, f"the replica of guest {job.guest} on {target} {outcome}", evidence)
+
+
+def _other_targets(view: ReplicationView, job: ReplicationJob) -> list[str]:
+    """Return the nodes to which other jobs replicate the same guest."""
+    return sorted({copies_to(view, other) for other in view.jobs if other.guest == job.guest and other.id != job.id})

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime
 from typing import Any
 
 from parsers.replication_cfg import ReplicationJob
@@ -57,14 +58,14 @@ def file_findings(facts: ClusterFacts, members: Membership, view: ReplicationVie
     if asked and view.file is None:
         evidence = [f"{name}: {jobs.problem.message}" for name, jobs in asked if jobs.problem]
         subject = facts.cluster or facts.here or "cluster"
-        yield JOBS_UNSEEN.finding(subject, "replication.cfg was not read", evidence, node=asked[0][0])
+        yield JOBS_UNSEEN.finding(subject, "replication.cfg could not be read on any node", evidence, node=asked[0][0])
     for part in members.partitions:
         digests: dict[str, dict[str, str]] = defaultdict(dict)
         for name, jobs in asked:
             if name in part.viewers and jobs.value is not None:
                 digests[jobs.value.digest][name] = f"{name} ({count(len(jobs.value.jobs), 'job')})"
         if len(digests) > 1:
-            evidence = [f"the same on {', '.join(names.values())}" for names in digests.values()]
+            evidence = [f"identical on {', '.join(names.values())}" for names in digests.values()]
             message = "the nodes' copies of replication.cfg differ"
             # Whose copy the fewest have is the likelier one to lag.
             fewest = min(reversed([list(names) for names in digests.values()]), key=len)
@@ -88,23 +89,23 @@ def configuration_findings(view: ReplicationView) -> Iterator[Finding]:
     for job in view.jobs:
         node = view.node_of(job.guest) or None
         if view.guests is not None and node is None:
-            yield JOB_WITHOUT_GUEST.finding(job.id, f"{job.id}: guest {job.guest} does not exist", [_says(job)])
+            message = f"replication job {job.id} belongs to guest {job.guest}, which does not exist"
+            yield JOB_WITHOUT_GUEST.finding(job.id, message, [_says(job)])
             continue
         why = cannot_run(view, job, node)
         if why and not job.disabled and job.remove_job is None:
-            yield JOB_CANNOT_RUN.finding(job.id, f"{job.id} can never run: {why}", [_says(job)])
+            yield JOB_CANNOT_RUN.finding(job.id, f"replication job {job.id} can never run: {why}", [_says(job)])
         if job.source is None:
-            fix = "" if node else "Which node its guest is on: fab guest.list"
-            yield JOB_WITHOUT_SOURCE.finding(
-                job.id, f"{job.id} names no source", [_says(job)], fix=fix, node=node or "", name=node or ""
-            )
+            fix = "" if node else "Find out which node the guest is on: `pvefleet guest.list`"
+            message = f"replication job {job.id} has no source node in replication.cfg"
+            yield JOB_WITHOUT_SOURCE.finding(job.id, message, [_says(job)], fix=fix, node=node or "", name=node or "")
         elif node is not None and job.source != node:
-            message = f"{job.id}: the guest is on {node}, the job says {job.source}"
+            message = f"guest {job.guest} is on {node}, but replication job {job.id} has {job.source} as its source"
             yield GUEST_NOT_AT_JOB_SOURCE.finding(job.id, message, [_says(job)])
         if job.remove_job is not None:
             yield _removal(view, job, job.remove_job)
         elif job.disabled:
-            yield JOB_DISABLED.finding(job.id, f"{job.id} to {job.target} is disabled", [_says(job)])
+            yield JOB_DISABLED.finding(job.id, f"replication job {job.id} to {job.target} is disabled", [_says(job)])
     yield from _schedules(view)
 
 
@@ -118,11 +119,11 @@ def _removal(view: ReplicationView, job: ReplicationJob, how: str) -> Finding:
     changed = view.file.changed_at if view.file else None
     age = view.clock - changed if changed is not None else 0.0
     if age > REMOVAL_SECONDS:
-        evidence = [f"replication.cfg was last changed {span(age)} ago, with remove_job {how} in it"]
-        message = f"{job.id} has waited to be removed for {span(age)} or longer"
+        evidence = [f"replication.cfg was last changed {span(age)} ago and contains remove_job {how}"]
+        message = f"replication job {job.id} has been marked for removal for at least {span(age)}"
         return JOB_NOT_REMOVABLE.finding(job.id, message, evidence)
-    kept = "the copy is kept" if how == "local" else "with its copy"
-    return JOB_BEING_REMOVED.finding(job.id, f"{job.id} is being removed, {kept}")
+    kept = "its replica is kept" if how == "local" else "its replica will be deleted"
+    return JOB_BEING_REMOVED.finding(job.id, f"replication job {job.id} is being removed; {kept}")
 
 
 def _schedules(view: ReplicationView) -> Iterator[Finding]:
@@ -136,7 +137,7 @@ def _schedules(view: ReplicationView) -> Iterator[Finding]:
         odd = traps(schedule) if schedule and not never_occurs(schedule) else ()
         if odd:
             more = f" and {len(jobs) - 1} more" if len(jobs) > 1 else ""
-            message = f"the schedule {text} of {jobs[0]}{more} is not what it seems"
+            message = f"the schedule {text} of replication job {jobs[0]}{more} may not run when you expect"
             yield SCHEDULE_MISLEADING.finding(jobs[0], message, odd, schedule=text)
 
 
@@ -146,7 +147,9 @@ def job_findings(view: ReplicationView, rows: Sequence[JobRow], *, rpo_seconds: 
     What follows from a node being down, or from lost quorum, is a note: the node and the quorum are the findings.
     """
     lost = without_disks(view)
-    failing = {row.guest: f"{row.job} fails: {row.reason}" for row in rows if row.guest in lost and row.reason}
+    failing = {
+        row.guest: f"replication job {row.job} fails: {row.reason}" for row in rows if row.guest in lost and row.reason
+    }
     yield from lost_disk_findings(view, lost.values(), failing)
     # That their jobs fail, or wait for a first run, comes from that.
     rows = [row for row in rows if row.guest not in lost]
@@ -154,18 +157,20 @@ def job_findings(view: ReplicationView, rows: Sequence[JobRow], *, rpo_seconds: 
     yield from _late(view, rows)
     for row in rows:
         if row.state is JobState.NEVER and row.source is not None:
-            running = ["its first run goes on"] if row.running else []
+            running = ["the first run is in progress"] if row.running else []
             target = view.owners.get(row.target)
             copied = target is not None and any(of_guest(target.held or (), row.guest))
-            has = "it has not renewed the copy" if copied else "there is no copy"
-            yield NO_COPY_YET.finding(row.job, f"{row.job}: {has} on {row.target} yet", running)
+            has = "updated the existing replica" if copied else "created a replica"
+            yield NO_COPY_YET.finding(row.job, f"replication job {row.job} has not {has} on {row.target} yet", running)
         lag = row.lag_seconds
         if lag is not None and lag < -_CLOCK_SECONDS:
-            message = f"{row.job}: its last run is {span(-lag)} ahead of the clock of {row.source}"
+            message = f"the last run of {_job_name(row)} is dated {span(-lag)} ahead of the clock of {row.source}"
             yield COPY_FROM_FUTURE.finding(row.job or str(row.guest), message, node=row.source or "")
         if rpo_seconds is not None and lag is not None and lag > rpo_seconds:
-            name = row.job or f"guest {row.guest}"
-            message = f"{name}: the copy on {row.target} is {span(lag)} old, {span(rpo_seconds)} are allowed"
+            message = (
+                f"{_job_name(row)}: the replica on {row.target} is {span(lag)} old, "
+                f"which exceeds the RPO of {span(rpo_seconds)}"
+            )
             code = COPY_FAR_TOO_OLD if lag > _FAR_BEYOND * rpo_seconds else COPY_TOO_OLD
             yield code.finding(row.job or str(row.guest), message)
     yield from _not_seen(view, rows)
@@ -179,21 +184,32 @@ def _failures(rows: Sequence[JobRow]) -> Iterator[Finding]:
         if row.next is NextRun.TARGET_BACK:
             waiting[row.target].append(row)
             continue
-        name = row.job or f"guest {row.guest}"
         evidence = [line for line in row.error.splitlines()[:2] if line.strip() != row.reason] + list(row.log)
         evidence.append(_age(row))
         times = "once" if row.fail_count == 1 else f"{row.fail_count} times in a row"
-        message = f"{name} from {row.source} to {row.target} has failed {times}: {row.reason}"
+        message = f"{_job_name(row)} from {row.source} to {row.target} has failed {times}: {row.reason}"
         kind = REPLICATION_KEEPS_FAILING if row.fail_count >= _OFTEN else REPLICATION_FAILED
         yield kind.finding(row.job or str(row.guest), message, evidence)
     for target, jobs in waiting.items():
         evidence = [f"{row.job or row.guest} from {row.source}: {_age(row)}" for row in jobs]
-        message = f"waiting for {target}, which is offline: {count(len(jobs), 'replication job')}"
+        message = f"{count(len(jobs), 'replication job')} cannot run until target node {target} is back online"
         yield REPLICATION_WAITS_FOR_NODE.finding(target, message, evidence, job=jobs[0].job)
 
 
 def _age(row: JobRow) -> str:
-    return "there is no copy" if row.lag_seconds is None else f"the copy is {span(row.lag_seconds)} old"
+    return "no replica exists" if row.lag_seconds is None else f"the replica is {span(row.lag_seconds)} old"
+
+
+def _job_name(row: JobRow) -> str:
+    return f"replication job {row.job}" if row.job else f"replication of guest {row.guest}"
+
+
+def _last_sync(row: JobRow) -> str:
+    """Return the time of the last successful run in UTC, which views convert to the operator's time zone."""
+    try:
+        return f"{datetime.fromisoformat(row.last_sync or '').astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
+    except ValueError:
+        return row.last_sync or "unknown"
 
 
 def _late(view: ReplicationView, rows: Sequence[JobRow]) -> Iterator[Finding]:
@@ -208,15 +224,14 @@ def _late(view: ReplicationView, rows: Sequence[JobRow]) -> Iterator[Finding]:
             continue
         if len(late) == len(jobs) > 1:
             evidence = [f"{row.job} to {row.target}: {_age(row)}" for row in late]
-            message = f"all {len(late)} replication jobs of {source} are late"
+            message = f"all {len(late)} replication jobs of {source} are overdue"
             yield REPLICATION_STANDS_STILL.finding(source, message, evidence)
             continue
         for row in late:
-            evidence = [f"schedule {row.schedule}: {row.meaning}", f"last run that succeeded: {row.last_sync}"]
+            evidence = [f"schedule {row.schedule}: {row.meaning}", f"last successful run: {_last_sync(row)}"]
             if row.running:
-                evidence.append("a run goes on")
-            age = span(row.lag_seconds or 0.0)
-            message = f"{row.job} from {source} to {row.target} is late: the copy is {age} old"
+                evidence.append("a run is in progress")
+            message = f"replication job {row.job} from {source} to {row.target} is overdue: {_age(row)}"
             yield REPLICATION_LATE.finding(row.job, message, evidence, node=source)
 
 
@@ -228,4 +243,5 @@ def _not_seen(view: ReplicationView, rows: Sequence[JobRow]) -> Iterator[Finding
             hidden[row.source].append(f"{row.job} to {row.target}{known}")
     for source, jobs in hidden.items():
         code = REPLICATION_UNSEEN if source in view.listed else JOB_FROM_UNLISTED_NODE
-        yield code.finding(source, f"not seen of {source}: {count(len(jobs), 'replication job')}", jobs)
+        message = f"the state of {count(len(jobs), 'replication job')} on {source} could not be read"
+        yield code.finding(source, message, jobs)

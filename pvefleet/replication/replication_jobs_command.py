@@ -9,6 +9,7 @@ from unicodedata import category
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import key_of
 from pvefleet.core.node_name import hint_at
+from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.toml_file import read_toml
 from pvefleet.guests.replication_jobs import JobSettings
@@ -25,21 +26,21 @@ from pvefleet.replication.replication_steps import Removal
 NO_RATE = "none"
 _LONGEST_COMMENT = 4096
 _VALUES: dict[str, tuple[tuple[type, ...], str]] = {
-    "guests": ((str, int), "text, or one number"),
-    "nodes": ((list,), "a list of names"),
-    "schedule": ((str,), "text"),
+    "guests": ((str, int), "a string or a single VMID"),
+    "nodes": ((list,), "a list of node names"),
+    "schedule": ((str,), "a string"),
     "rate": ((int, float), "a number"),
-    "comment": ((str,), "text"),
+    "comment": ((str,), "a string"),
     "disabled": ((bool,), "true or false"),
 }
-_EXAMPLE = 'guests = "100,@tag-db", nodes = ["pve01", "pve02"]; the rest is optional'
+_EXAMPLE = 'each [[copies]] table needs two keys, such as guests = "100,@tag-db" and nodes = ["pve01", "pve02"]'
 _NOT_IN_A_LINE = frozenset({"Cc", "Cs", "Zl", "Zp"})
 
 
 def create(fleet: Fleet, guest: str, target: str, *, schedule: str, rate: str, comment: str) -> CreateJob:
     """Return the procedure that makes a job."""
     if not guest.isdecimal():
-        raise UsageError(f"{guest!r} is no number of a guest", hint="fab guest.list shows them")
+        raise UsageError(f"{guest!r} is not a VMID", hint=f"list the guests: {PROGRAM} guest.list")
     settings = JobSettings(_schedule(fleet, schedule or DEFAULT_SCHEDULE), _rate(rate or NO_RATE), _comment(comment))
     return CreateJob(int(guest), _node(fleet, target), settings)
 
@@ -47,7 +48,7 @@ def create(fleet: Fleet, guest: str, target: str, *, schedule: str, rate: str, c
 def update(fleet: Fleet, job: str, *, schedule: str, rate: str, comment: str | None) -> UpdateJob:
     """Return the procedure that changes a job; what is empty stays as it is."""
     if not schedule and not rate and comment is None:
-        raise UsageError("nothing is to be changed", hint="--schedule, --rate, --comment")
+        raise UsageError("no setting to change was given", hint="use --schedule, --rate or --comment")
     return UpdateJob(
         job,
         _schedule(fleet, schedule) if schedule else None,
@@ -59,7 +60,7 @@ def update(fleet: Fleet, job: str, *, schedule: str, rate: str, comment: str | N
 def delete(job: str, *, keep: bool, forget: bool) -> DeleteJob:
     """Return the procedure that removes a job."""
     if keep and forget:
-        raise UsageError("--keep and --forget exclude each other")
+        raise UsageError("--keep and --forget cannot be used together")
     return DeleteJob(job, Removal.KEEP if keep else Removal.FORGET if forget else Removal.DELETE)
 
 
@@ -68,20 +69,20 @@ def apply(fleet: Fleet, file: str, *, prune: bool) -> ApplyJobs:
     tables = read_toml(Path(file))
     if not tables:
         # With --prune it would take every job away. Whoever means that writes: copies = []
-        raise UsageError(f"{file} is empty", hint="docs/replication.md shows a file")
+        raise UsageError(f"{file} is empty", hint=f"{_EXAMPLE}; to declare no jobs at all, write copies = []")
     rows = tables.get("copies", [])
     if set(tables) - {"copies"} or not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):
-        raise UsageError(f"{file} does not hold [[copies]] tables alone", hint="docs/replication.md shows one")
+        raise UsageError(f"{file} must contain only [[copies]] tables", hint=_EXAMPLE)
     return ApplyJobs(tuple(_entry(fleet, f"{file}: entry {number}", row) for number, row in enumerate(rows, 1)), prune)
 
 
 def _entry(fleet: Fleet, where: str, row: dict[str, Any]) -> Declaration:
     unknown = set(row) - set(_VALUES)
     if unknown:
-        raise UsageError(f"{where}: unknown key {min(unknown)!r}", hint=f"the keys are {', '.join(sorted(_VALUES))}")
+        raise UsageError(f"{where}: unknown key {min(unknown)!r}", hint=f"known keys: {', '.join(sorted(_VALUES))}")
     for key, (kinds, wanted) in _VALUES.items():
         if key in row and type(row[key]) not in kinds:
-            raise UsageError(f"{where}: {key} is {wanted}", hint=_EXAMPLE)
+            raise UsageError(f"{where}: {key} must be {wanted}", hint=_EXAMPLE)
     if missing := [key for key in ("guests", "nodes") if not row.get(key)]:
         raise UsageError(f"{where}: {missing[0]} is missing", hint=_EXAMPLE)
     guests, rate = str(row["guests"]), row.get("rate")
@@ -102,7 +103,7 @@ def _entry(fleet: Fleet, where: str, row: dict[str, Any]) -> Declaration:
 def _node(fleet: Fleet, name: str) -> str:
     key, names = key_of(name, fleet.entries), [entry.name for entry in fleet.entries]
     if key not in names:
-        raise UsageError(f"hosts.toml lists no node {name!r}", hint=hint_at(name, names))
+        raise UsageError(f"node {name!r} is not defined in hosts.toml", hint=hint_at(name, names))
     return key
 
 
@@ -118,11 +119,11 @@ def _rate(text: str) -> float | None:
     except ValueError:
         rate = 0.0
     if not 1 <= rate < float("inf"):
-        raise UsageError(f"a rate is a number of MB per second from 1 on, or {NO_RATE}, not {text!r}")
+        raise UsageError(f"the rate limit must be a number of at least 1 (MB/s) or {NO_RATE!r}, not {text!r}")
     return rate
 
 
 def _comment(text: str) -> str:
     if len(text) > _LONGEST_COMMENT or any(category(sign) in _NOT_IN_A_LINE for sign in text):
-        raise UsageError(f"a comment is one line of up to {_LONGEST_COMMENT} characters")
+        raise UsageError(f"the comment must be a single line of at most {_LONGEST_COMMENT} characters")
     return text.strip()

@@ -47,4 +47,4 @@ def reason(error: str, log: Sequence[str]) -> str:
     first = next((line.strip() for line in error.splitlines() if line.strip()), "")
     if log and (not first or first.startswith("command '")):
         return re.sub(r"^\((?:remote_[a-z_]+)\) ", "", log[-1])
-    return first or "no reason was recorded"
+    return first or "no error message was recorded"

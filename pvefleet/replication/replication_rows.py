@@ -40,14 +40,14 @@ def cannot_run(view: ReplicationView, job: ReplicationJob, node: str | None) -> 
     """Return why a job, as it is written, never runs on *node*, the owner of its guest; empty where it can."""
     schedule = understood(schedule_of(job))
     if schedule is None:
-        return f"{schedule_of(job)!r} is not a schedule"
+        return f"the schedule {schedule_of(job)!r} is invalid"
     if node is not None and job.target == node and job.source in (None, node):
-        return "its target is the node that its guest is on"
+        return "the target is the guest's own node"
     if view.nodes is not None and job.target not in view.nodes:
-        return f"its target {job.target} is no node of the cluster"
+        return f"the target {job.target} is not a cluster node"
     owner = view.owners.get(node or "")
     if schedule.next_after(int(owner.clock if owner else view.clock), UTC) is None:
-        return f"{schedule.text!r} never comes again"
+        return f"the schedule {schedule.text!r} has no future runs"
     return ""
 
 
@@ -72,7 +72,7 @@ def _row(view: ReplicationView, job: ReplicationJob) -> JobRow:
     shown = teller.zone.zone if teller and teller.zone else UTC
     note = f"guest {job.guest} does not exist" if orphan else stuck or _unread(view, node)
     if teller and teller is not owner:
-        note += f": the age is by the snapshots on {teller.name}"
+        note += f"{'; ' if note else ''}age taken from the snapshots on {teller.name}"
     return JobRow(
         job=job.id,
         guest=job.guest,
@@ -120,10 +120,10 @@ def _copied(
 def _unread(view: ReplicationView, node: str | None) -> str:
     """Return what was not read of the node that runs a job; empty where nothing is missing."""
     if node is None:
-        return "no guest list was read: who runs it is not known"
+        return "source node unknown: the guest list could not be read"
     if node not in view.owners:
-        return f"{node} was not read" if node in view.listed else f"{node} is not in hosts.toml"
-    return f"the state of {node} was not read" if view.owners[node].states is None else ""
+        return f"{node} could not be read" if node in view.listed else f"{node} is not in hosts.toml"
+    return f"the replication state of {node} could not be read" if view.owners[node].states is None else ""
 
 
 def _zone(owner: Owner | None, schedule: Schedule | None) -> tzinfo | None:
@@ -246,7 +246,7 @@ def _states_alone(view: ReplicationView) -> list[JobRow]:
                     log=(),
                     target_online=target in owner.members if owner.members is not None else None,
                     remove=None,
-                    note=f"by the state on {owner.name} alone: replication.cfg was not read",
+                    note=f"from the state file on {owner.name}; replication.cfg could not be read",
                 )
             )
     return rows

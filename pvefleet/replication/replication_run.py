@@ -11,6 +11,7 @@ from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ssh_trust import strangers
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -44,7 +45,7 @@ class RunJob(Procedure[Premise]):
     name: ClassVar[str] = "replication.run"
     reads: ClassVar[frozenset[Section]] = COPY_READS | {Section.HOST_KEY}
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = "fab replication.status"
+    status_command: ClassVar[str] = f"{PROGRAM} replication.status"
 
     job: str
 
@@ -56,7 +57,7 @@ class RunJob(Procedure[Premise]):
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab replication.status"
+        return f"{PROGRAM} replication.status"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield why the scheduler would pass over it, or what the run would take away on its target."""
@@ -98,7 +99,7 @@ def run_step(place: JobPlace, *, since: int, within: float) -> Step:
     """
     return Step(
         id=f"run/{place.job}",
-        title=f"copy guest {place.guest} from {place.owner} to {place.target}",
+        title=f"replicate guest {place.guest} from {place.owner} to {place.target}",
         reads=READS,
         gate=(partial(cluster_health.pmxcfs_writable, node=place.owner),),
         act=(Command(place.owner, ("pvesr", "schedule-now", place.job), COMMAND_SECONDS),),
@@ -111,7 +112,7 @@ def run_step(place: JobPlace, *, since: int, within: float) -> Step:
 def _wait_step(place: JobPlace, premise: Premise) -> Step:
     return Step(
         id=f"wait/{place.job}",
-        title=f"wait for the run of {place.job} on {place.owner} that is under way",
+        title=f"wait for the current run of replication job {place.job} on {place.owner}",
         reads=READS,
         gate=(),
         act=(),

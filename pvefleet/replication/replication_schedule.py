@@ -17,7 +17,7 @@ def schedule_report(
 ) -> ScheduleReport:
     """Return what a calendar event means, its next runs and traps, and the changes of the clocks within a year."""
     if schedule.utc:
-        zone_name, zone = "UTC, as the schedule says", UTC
+        zone_name, zone = "UTC (set by the schedule)", UTC
     found = traps(schedule)
     return ScheduleReport(
         schedule=schedule.text,

@@ -67,9 +67,9 @@ class Removal(StrEnum):
 
 _OPTIONS = {Removal.DELETE: (), Removal.KEEP: ("--keep", "1"), Removal.FORGET: ("--force", "1")}
 _TOLD = {
-    Removal.DELETE: ", and delete the copy",
-    Removal.KEEP: ", and keep the copy",
-    Removal.FORGET: " from replication.cfg, and touch nothing else",
+    Removal.DELETE: " and delete the replica",
+    Removal.KEEP: " and keep the replica",
+    Removal.FORGET: " from replication.cfg without any cleanup",
 }
 _MARKS = {Removal.DELETE: "full", Removal.KEEP: "local"}
 """How replication.cfg marks a job that its scheduler is to remove."""
@@ -147,7 +147,7 @@ def update_step(
     """
     step = _step(
         f"update/{job}",
-        f"change replication job {job}",
+        f"update replication job {job}",
         ("update", job, *_changes(before, after)),
         partial(replication_jobs.is_set, job=job, target=target, settings=after),
         through=through,
@@ -156,7 +156,7 @@ def update_step(
     )
     back = _step(
         f"restore/{job}",
-        f"give replication job {job} its old settings back",
+        f"restore the previous settings of replication job {job}",
         ("update", job, *_changes(after, before)),
         partial(replication_jobs.is_set, job=job, target=target, settings=before),
         through=through,

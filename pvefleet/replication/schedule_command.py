@@ -23,10 +23,10 @@ def explain(environment: Environment, text: str, zone: str, count: str) -> Sched
     *zone* is one of the IANA database, and empty for this machine's own; *count* is how many runs are shown.
     """
     if not text.strip():
-        message = "replication.explain-schedule takes a calendar event"
+        message = "replication.explain-schedule requires a schedule (calendar event)"
         raise UsageError(message, hint="for example: 'mon..fri 22:00', in quotes")
     if not count.isdecimal() or not 1 <= int(count) <= _MOST:
-        raise UsageError(f"--count takes a number from 1 to {_MOST}, not {count!r}")
+        raise UsageError(f"--count must be a number from 1 to {_MOST}, not {count!r}")
     schedule = read_schedule(text)
     name, rules = named_zone(zone) if zone else local_zone(environment)
     return schedule_report(
@@ -52,11 +52,11 @@ def local_zone(environment: Environment) -> tuple[str, tzinfo]:
     name = environment.variables.get("TZ", "").lstrip(":")
     if name:
         with suppress(UsageError):
-            return f"{name} (this machine's)", named_zone(name)[1]
+            return f"{name} (this workstation)", named_zone(name)[1]
     try:
         target = str(_LOCAL_ZONE.resolve())
         _, _, name = target.partition("/zoneinfo/")
         with _LOCAL_ZONE.open("rb") as rules:
-            return f"{name or 'local'} (this machine's)", ZoneInfo.from_file(rules, key=name or None)
+            return f"{name or 'local'} (this workstation)", ZoneInfo.from_file(rules, key=name or None)
     except (OSError, ValueError):
-        return "UTC (this machine says no other)", UTC
+        return "UTC (this workstation has no time zone set)", UTC

@@ -46,7 +46,7 @@ class ScheduleError(ValueError):
     """A text that is no calendar event: Proxmox VE refuses it, at the rest of it or at a word."""
 
     def __init__(self, at: str, reason: str) -> None:
-        super().__init__(f"not a calendar event: {reason}" + (f", at {at!r}" if at else ""))
+        super().__init__(f"invalid schedule: {reason}" + (f" at {at!r}" if at else ""))
         self.at = at
 
 
@@ -76,7 +76,7 @@ class _Reader:
 
     def schedule(self) -> Schedule:
         if not self._text:
-            raise ScheduleError("", "it is empty")
+            raise ScheduleError("", "the calendar event is empty")
         utc = self._text.endswith("UTC")
         if utc:
             self._rest = self._text[:-3].rstrip(" ")
@@ -87,9 +87,9 @@ class _Reader:
         date = self._date()
         time, misread = self._time()
         if not (weekdays or date or time):
-            raise ScheduleError(self._rest[self._at :], "neither a day, a date nor a time")
+            raise ScheduleError(self._rest[self._at :], "expected a weekday, a date or a time")
         if self._at < len(self._rest):
-            raise ScheduleError(self._rest[self._at :], "what stands there does not belong to it")
+            raise ScheduleError(self._rest[self._at :], "unexpected text")
         year, month, day = date or (Field(), Field(), Field())
         hour, minute, second = time or (_ZERO, _ZERO, _ZERO)
         return Schedule(
@@ -125,7 +125,7 @@ class _Reader:
         word = _LETTERS.match(self._rest, self._at)
         if word is None or word[0].lower() not in _SHORT:
             unknown = word[0] if word else self._rest[self._at :]
-            raise ScheduleError(unknown, "neither a day of the week nor a keyword")
+            raise ScheduleError(unknown, "expected a weekday or a keyword")
         self._at = word.end()
         return _SHORT[word[0].lower()]
 

@@ -129,7 +129,7 @@ def never_occurs(schedule: Schedule) -> bool:
 
 def _traps(schedule: Schedule) -> Iterator[str]:
     if never_occurs(schedule):
-        yield "no such time exists: it never runs"
+        yield "this date or time does not exist, so the job never runs"
         return
     if schedule.keyword:
         return
@@ -138,18 +138,18 @@ def _traps(schedule: Schedule) -> Iterator[str]:
         yield f"hours end at 23: {minute}:{second} is read as minute {minute} and second {second} of every hour"
     elif schedule.timed and schedule.hour.every and not schedule.hour.text and _looks_like_hours(schedule.minute):
         number = schedule.minute.text
-        yield f"without a colon {number} is the minute of every hour, not the hour; for o'clock write {number}:00"
+        yield f"without a colon, {number} means minute {number} of every hour; for {number} o'clock write {number}:00"
     yield from _steps(schedule)
     if schedule.timed and reached(schedule.second, 0, 59) != (0,) and not schedule.misread_hour:
-        yield "seconds mean little: the scheduler looks once a minute"
+        yield "seconds have little effect, because the scheduler checks only once a minute"
     if schedule.timed and len(reached(schedule.minute, 0, 59)) == 60 and schedule.second.values(0, 59):
-        yield "it runs every minute: a guest with an agent has its file systems frozen each time"
+        yield "the job runs every minute, and each run freezes the file systems of a VM with a guest agent"
     date = _PLAIN_DATE.fullmatch(f"{schedule.month.text}-{schedule.day.text}") if schedule.dated else None
     if date and schedule.year.every and not schedule.year.text and int(date[1]) < int(date[2]) < 24:
         month = MONTHS[int(date[1]) - 1] if 1 <= int(date[1]) <= 12 else "no month"
-        yield f"{date[0]} is a date, day {date[2]} of {month}; for hours write {date[1]}..{date[2]}:00"
+        yield f"{date[0]} is read as a date (day {date[2]} of {month}); for hours write {date[1]}..{date[2]}:00"
     if schedule.dated and not schedule.day.every and min(schedule.day.values(1, 31), default=0) > 28:
-        yield "months without such a day are left out"
+        yield "the job does not run in months that do not have this day"
 
 
 _SOME_TIME = 1_750_000_000
@@ -173,20 +173,20 @@ def _steps(schedule: Schedule) -> Iterator[str]:
     for field, low, high, whole, suffix in fields:
         for part in field.parts:
             if part.end is None and part.step == 0:
-                yield f"{part.start}/0 is {part.start} alone"
+                yield f"{part.start}/0 matches only {part.start}"
         if not any(part.end is None and part.step for part in field.parts):
             continue
         admitted, comes = field.values(low, high), reached(field, low, high)
         if len(admitted) == 1:
-            yield f"{field.text}{suffix} is {admitted[0]} alone: steps end with their unit, they do not wrap"
+            yield f"{field.text}{suffix} matches only {admitted[0]}: a repetition does not wrap around after {high}"
         elif admitted != comes:
             left_out = _join([str(one) for one in admitted if one not in comes])
             yield (
-                f"{field.text}{suffix} does not divide {whole} evenly: the node comes to"
-                f" {_join([str(one) for one in comes])}, and passes over {left_out}"
+                f"{field.text}{suffix} does not divide {whole} evenly: the job runs at"
+                f" {_join([str(one) for one in comes])}, and skips {left_out}"
             )
         elif (high + 1 - low) % max(part.step for part in field.parts if part.end is None):
-            yield f"{field.text}{suffix} does not divide {whole} evenly: the step from the last to the first is shorter"
+            yield f"{field.text}{suffix} does not divide {whole} evenly: the last interval is shorter than the others"
 
 
 @dataclass(frozen=True, slots=True)
@@ -256,15 +256,15 @@ def _last_before(schedule: Schedule, zone: tzinfo, at: int) -> int | None:
 _EVERY = re.compile(r"every\s+([0-9]+)?\s*(min|minute|minutes|hour|hours|h|day|days)", re.IGNORECASE)
 _SPAN = re.compile(r"([0-9]+)\s*(m|min|mins|minute|minutes|h|hour|hours)", re.IGNORECASE)
 _INSTEAD = (
-    (r"^\S+(\s+\S+){4}$", "this is cron's language; here 2 o'clock every day is 2:00, and every 15 minutes is */15"),
-    (r"(?i)(mon|tue|wed|thu|fri|sat|sun)[a-z]*\s*-\s*[a-z]", "a range of days has two dots: mon..fri"),
-    (r",\s", "no blanks around commas: mon,tue 8:00"),
+    (r"^\S+(\s+\S+){4}$", "cron syntax is not supported; write 2:00 for daily at 02:00, or */15 for every 15 minutes"),
+    (r"(?i)(mon|tue|wed|thu|fri|sat|sun)[a-z]*\s*-\s*[a-z]", "write a range of days with two dots: mon..fri"),
+    (r",\s", "do not put spaces around commas: mon,tue 8:00"),
     (
         r"[A-Z][a-z]+/[A-Z]|\b(CET|CEST|EST|EDT|PST|PDT|GMT|BST)\b",
-        "only UTC may be named; without it the node's own time zone holds",
+        "UTC is the only time zone that can be given; without it, the node's time zone applies",
     ),
-    (r"(?i)^[0-9*/.,:]+\s+(mon|tue|wed|thu|fri|sat|sun)[a-z.,]*$", "days come before the time: mon 3:00"),
-    (r"^\*/[0-9]+", "a step must be smaller than its unit: minutes up to 59, hours up to 23; */N stands alone"),
+    (r"(?i)^[0-9*/.,:]+\s+(mon|tue|wed|thu|fri|sat|sun)[a-z.,]*$", "put the days before the time: mon 3:00"),
+    (r"^\*/[0-9]+", "in */N, N can be at most 59 for minutes and 23 for hours, and */N cannot be part of a list"),
 )
 """What is often written and is no calendar event, each with a hint; the first that fits counts."""
 
@@ -274,7 +274,7 @@ def instead(text: str) -> str:
     text = text.strip()
     low = text.lower()
     if low.lstrip("@") in ("minutely", "hourly", "daily", "weekly", "monthly", "yearly", "annually"):
-        return f"keywords are lower case and stand alone: {low.lstrip('@')}"
+        return f"write the keyword in lower case and on its own: {low.lstrip('@')}"
     if re.fullmatch(r"\*/(0+|60)|60", low):
         return "for every hour write *:00 or hourly"
     if span := (_EVERY.fullmatch(text) or _SPAN.fullmatch(text)):

@@ -25,6 +25,7 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.views.console import indented, print_led
 from pvefleet.views.findings import print_findings
 from pvefleet.views.heading import print_heading, print_lines, print_wrong
+from pvefleet.views.local_time import local_time
 from pvefleet.views.rows import Cell, Column, print_rows
 from pvefleet.views.words import age, count
 
@@ -40,28 +41,29 @@ _STYLE = {
     JobState.NOT_SEEN: "unseen",
 }
 _WORD = {
-    JobState.NEVER: "no copy yet",
+    JobState.NEVER: "no replica",
     JobState.CANNOT_RUN: "cannot run",
-    JobState.NOT_SEEN: "not seen",
+    JobState.NOT_SEEN: "unknown",
     JobState.ORPHAN: "no guest",
 }
-_SUMMARY_WORD = {JobState.NEVER: "without a copy", JobState.ORPHAN: "without a guest"}
+_SUMMARY_WORD = {JobState.NEVER: "without a replica", JobState.ORPHAN: "without a guest"}
 _NEXT_WORD = {
     NextRun.DUE: "due",
-    NextRun.RUNNING: "runs now",
-    NextRun.TARGET_BACK: "target back",
-    NextRun.QUORATE: "quorum back",
+    NextRun.RUNNING: "running",
+    NextRun.TARGET_BACK: "needs target",
+    NextRun.QUORATE: "needs quorum",
     NextRun.NEVER: "never",
 }
 _UNKNOWN: Cell = ("?", "unseen")
 _NOTHING: Cell = ("-", "unseen")
 _INDENT = 2
+_SHORT_TIME = "%m-%d %H:%M"
 
 
 def summary_line(summary: ReplicationSummary) -> Text:
     """Return replication in one line, for ``cluster.status`` and as the head of ``replication.status``."""
     if summary.jobs is None:
-        return Text("unknown: replication.cfg was not read", "bad")
+        return Text("unknown: replication.cfg could not be read", "bad")
     if summary.jobs == 0:
         return Text("no jobs")
     line = Text(count(summary.jobs, "job"))
@@ -70,13 +72,13 @@ def summary_line(summary: ReplicationSummary) -> Text:
         line.append(": " if number == 0 else ", ")
         line.append(f"{one.jobs} {word}", _STYLE[one.state])
     if summary.oldest_seconds is not None:
-        line.append(f"; oldest copy {age(max(0.0, summary.oldest_seconds))} ({summary.oldest_job})")
+        line.append(f"; oldest replica {age(max(0.0, summary.oldest_seconds))} ({summary.oldest_job})")
     return line
 
 
 def print_replication(report: ReplicationReport, console: Console) -> None:
     """Print every job in a line, the reasons of those that fail, and the findings."""
-    view = ": it knows the state of its own guests' jobs"
+    view = "; a node knows only the replication state of its own guests"
     print_heading(report, [("Replication", summary_line(report.summary))], console, view=view)
     console.print()
     if report.jobs:
@@ -89,16 +91,16 @@ def _print_jobs(jobs: Sequence[JobRow], console: Console) -> None:
     columns = [
         Column("JOB"),
         Column("NAME", gives=4, free=True),
-        Column("FROM"),
-        Column("TO"),
+        Column("SOURCE"),
+        Column("TARGET"),
         Column("STATE"),
-        Column("COPY AGE", right=True),
+        Column("REPLICA AGE", right=True),
         Column("NEXT RUN", gives=1, drops=True),
         Column("SCHEDULE", gives=3, drops=True),
-        Column("TOOK", right=True, gives=5, drops=True),
+        Column("DURATION", right=True, gives=5, drops=True),
         Column("FAILS", right=True, gives=2, drops=True),
         Column("RATE", right=True, gives=6, drops=True),
-        Column("WHY", gives=7, below=True),
+        Column("ERROR", gives=7, below=True),
         Column("NOTE", gives=8, free=True),
     ]
     rows: list[list[Cell]] = [
@@ -132,9 +134,9 @@ def _next(row: JobRow) -> Cell:
     if row.state is JobState.DISABLED:
         return _NOTHING
     if row.next is NextRun.AT and row.next_run:
-        return _clock(row.next_run)
+        return local_time(row.next_run, _SHORT_TIME)
     if row.next is NextRun.DUE and row.state is JobState.LATE and row.next_run:
-        return f"due {_clock(row.next_run)}", "warn"
+        return f"due {local_time(row.next_run, _SHORT_TIME)}", "warn"
     return _NEXT_WORD.get(row.next, _UNKNOWN)
 
 
@@ -162,11 +164,11 @@ def print_list(report: ReplicationListReport, console: Console) -> None:
 def _print_configured(jobs: Sequence[ConfiguredJob], console: Console) -> None:
     columns = [
         Column("JOB"),
-        Column("FROM"),
-        Column("TO"),
+        Column("SOURCE"),
+        Column("TARGET"),
         Column("ENABLED"),
         Column("SCHEDULE"),
-        Column("MEANS", gives=1, free=True),
+        Column("MEANING", gives=1, free=True),
         Column("RATE", right=True, gives=2, drops=True),
         Column("COMMENT", gives=3, free=True),
     ]
@@ -177,7 +179,7 @@ def _print_configured(jobs: Sequence[ConfiguredJob], console: Console) -> None:
             one.target,
             _enabled(one),
             (one.schedule, "warn" if one.traps or not one.meaning else ""),
-            one.meaning or ("not a schedule", "bad"),
+            one.meaning or ("invalid schedule", "bad"),
             _NOTHING if one.rate is None else f"{one.rate:g} MB/s",
             one.comment,
         ]
@@ -193,11 +195,11 @@ def _enabled(job: ConfiguredJob) -> Cell:
 
 
 _END_WORD = {
-    LogEnd.OK: ("ended well", "good"),
-    LogEnd.ERROR: ("ended with an error", "bad"),
-    LogEnd.OPEN: ("has not ended", "warn"),
+    LogEnd.OK: ("succeeded", "good"),
+    LogEnd.ERROR: ("failed", "bad"),
+    LogEnd.OPEN: ("not finished", "warn"),
     LogEnd.NONE: ("no log", "unseen"),
-    LogEnd.NOT_SEEN: ("not seen", "unseen"),
+    LogEnd.NOT_SEEN: ("unknown", "unseen"),
 }
 
 
@@ -205,7 +207,7 @@ def print_logs(report: ReplicationLogReport, console: Console) -> None:
     """Print each log under its job, in the words and the local time of its node."""
     if not report.logs:
         unread = report.exit_code is not ExitCode.OK
-        console.print(Text("replication.cfg was not read." if unread else "There are no replication jobs."))
+        console.print(Text("replication.cfg could not be read." if unread else "There are no replication jobs."))
     for number, log in enumerate(report.logs):
         if number:
             console.print()
@@ -229,7 +231,7 @@ def _print_log(log: LogRow, console: Console) -> None:
             # Never wrapped: it is searched line by line.
             console.print(Text(" " * _INDENT + line, style), soft_wrap=True)
     if log.lines and not log.whole:
-        console.print(indented(Text(f"the last {len(log.lines)} lines; --job {log.job} shows all", "unseen"), 2))
+        console.print(indented(Text(f"last {len(log.lines)} lines; for the full log use --job {log.job}", "unseen"), 2))
 
 
 def print_schedule(report: ScheduleReport, console: Console) -> None:
@@ -237,17 +239,17 @@ def print_schedule(report: ScheduleReport, console: Console) -> None:
     print_lines(
         [
             ("Schedule", Text(report.schedule, "title")),
-            ("Means", Text(report.meaning)),
-            ("Zone", Text(report.zone)),
+            ("Meaning", Text(report.meaning)),
+            ("Time zone", Text(report.zone)),
         ],
         console,
     )
     for trap in report.traps:
         console.print()
-        print_led("CAREFUL  ", "warn", Text(trap), console)
+        print_led("WARNING  ", "warn", Text(trap), console)
     console.print()
     if not report.runs:
-        console.print(Text("It never comes.", "bad"))
+        console.print(Text("This schedule has no future runs.", "bad"))
     else:
         columns = [Column("NEXT RUNS"), Column(""), Column("UTC", gives=1, drops=True), Column("IN", right=True)]
         rows: list[list[Cell]] = [
@@ -262,12 +264,12 @@ def print_schedule(report: ScheduleReport, console: Console) -> None:
 
 def _print_changes(changes: Sequence[ClockChangeRow], console: Console) -> None:
     columns = [
-        Column("CLOCKS CHANGE"),
-        Column("BY", right=True),
+        Column("CLOCK CHANGE"),
+        Column("SHIFT", right=True),
         Column("LAST RUN BEFORE", gives=1, drops=True),
         Column("NEXT RUN"),
-        Column("APART", right=True),
-        Column("USUALLY", right=True),
+        Column("GAP", right=True),
+        Column("USUAL GAP", right=True),
     ]
     rows: list[list[Cell]] = []
     for one in changes:
