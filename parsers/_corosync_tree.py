@@ -115,17 +115,17 @@ def read_items(source: Source) -> tuple[Item, ...]:
             open_sections.append((number, opening[1], raw, []))
         elif _CLOSING.fullmatch(raw):
             if len(open_sections) == 1:
-                raise source.error("a closing brace without an opening one", number)
+                raise source.error("unmatched closing brace", number)
             line, name, first, inner = open_sections.pop()
             open_sections[-1][3].append(Section(name, tuple(inner), line, first, raw))
         elif setting := _SETTING.fullmatch(raw):
             if len(open_sections) == 1:
-                raise source.error("a setting outside all sections", number)
+                raise source.error("setting outside any section", number)
             items.append(Setting(setting[1], setting[2], number, raw))
         else:
-            raise source.error("neither a section, a setting nor a comment", number)
+            raise source.error("expected a section, a setting or a comment", number)
     if len(open_sections) > 1:
-        raise source.error("no closing brace for this section", open_sections[-1][0])
+        raise source.error("missing closing brace for this section", open_sections[-1][0])
     return tuple(open_sections[0][3])
 
 
@@ -168,22 +168,22 @@ def objections(items: tuple[Item, ...]) -> list[tuple[int, str]]:
             continue
         raw = item.raw if isinstance(item, Setting) else item.opening
         if len(raw.encode()) > LONGEST_LINE:
-            found.append((item.line, f"corosync cuts lines after {LONGEST_LINE} bytes"))
+            found.append((item.line, f"corosync truncates lines after {LONGEST_LINE} bytes"))
         name = item.key if isinstance(item, Setting) else item.name
         if name in keys and name not in _REPEATED:
-            found.append((item.line, f"{name!r} stands twice in one section"))
+            found.append((item.line, f"{name!r} occurs twice in the same section"))
         keys.add(name)
         if isinstance(item, Section):
             if raw and raw.split() != [item.name, "{"]:
-                found.append((item.line, "Proxmox VE wants 'name {', with a blank"))
+                found.append((item.line, "Proxmox VE requires a space before the brace: 'name {'"))
             found.extend(objections(item.items))
             continue
         if "#" in item.value:
-            found.append((item.line, "corosync takes '#' and what follows as part of the value"))
+            found.append((item.line, "corosync treats '#' and the text after it as part of the value"))
         elif len(item.value.split()) > 1:
-            found.append((item.line, "Proxmox VE refuses a value with blanks"))
+            found.append((item.line, "Proxmox VE rejects values that contain spaces"))
         if raw and raw.split()[0] != f"{item.key}:":
-            found.append((item.line, "Proxmox VE wants 'key: value', with a blank after the colon only"))
+            found.append((item.line, "Proxmox VE requires 'key: value', with a space only after the colon"))
     return found
 
 

@@ -28,16 +28,16 @@ class Values:
         """
         match = _PAIR.fullmatch(text)
         if match is None:
-            raise self._source.error("not a line of the form 'Key: value'", number)
+            raise self._source.error("expected a line of the form 'Key: value'", number)
         if match[1] in self._values:
-            raise self._source.error("this key stands twice", number)
+            raise self._source.error("duplicate key", number)
         self._values[match[1]] = (match[2] or "", number)
         self._list = "" if match[2] else match[1]
 
     def add_below(self, text: str, number: int) -> None:
         """Take in an indented line: it belongs to the key before it."""
         if not self._list:
-            raise self._source.error("an indented line without a list", number)
+            raise self._source.error("indented line outside a list", number)
         value, line = self._values[self._list]
         self._values[self._list] = (f"{value}\n{text.strip()}".lstrip("\n"), line)
 
@@ -49,7 +49,7 @@ class Values:
         """Remove and return the value of *key*, which must be there and not be empty."""
         value, line = self._values.pop(key, ("", self._line))
         if not value:
-            raise self._source.error(f"no {key!r} in {self._what}", line)
+            raise self._source.error(f"{key!r} is missing in {self._what}", line)
         return value
 
     def integer(self, key: str) -> int | None:
@@ -66,7 +66,7 @@ class Values:
         for word in value.split("\n" if "=" in value else ","):
             number = re.sub(r"^[0-9]+\tNode ID = ([0-9]+)(?:, .*)?$", r"\1", word.strip())
             if not _WHOLE.fullmatch(number) and value:
-                raise self._source.error(f"{key} is not a list of node ids", line)
+                raise self._source.error(f"{key} is not a list of node IDs", line)
             if number:
                 ids.append(int(number))
         return tuple(ids)

@@ -38,20 +38,20 @@ class Document:
                 text, object_pairs_hook=self._object, parse_constant=self._constant, parse_float=self._float
             )
         except json.JSONDecodeError as error:
-            raise self._source.error(f"not JSON: {error.msg}", min(error.lineno, len(self._source.lines))) from None
+            raise self._source.error(f"invalid JSON: {error.msg}", min(error.lineno, len(self._source.lines))) from None
         except (ValueError, RecursionError) as error:
-            raise self._source.error(f"not JSON: {error}") from None
+            raise self._source.error(f"invalid JSON: {error}") from None
 
     def _object(self, pairs: list[tuple[str, Value]]) -> dict[str, Value]:
         made = dict(pairs)
         if len(made) != len(pairs):
             keys = [key for key, _ in pairs]
             twice = next(key for key in keys if keys.count(key) > 1)
-            raise self._source.error(f"key {twice!r} stands twice")
+            raise self._source.error(f"duplicate key {twice!r}")
         return made
 
     def _constant(self, word: str) -> NoReturn:
-        raise self._source.error(f"{word} is not a number of JSON")
+        raise self._source.error(f"{word} is not a valid JSON number")
 
     def _float(self, word: str) -> float:
         number = float(word)
@@ -78,14 +78,14 @@ class Document:
     def required(self, mapping: dict[str, Value], key: str, what: str) -> Value:
         """Return ``mapping[key]``, which must be there."""
         if key not in mapping:
-            raise self.error(f"{what} has no {key!r}")
+            raise self.error(f"{key!r} is missing in {what}")
         return mapping[key]
 
     def text(self, mapping: dict[str, Value], key: str, what: str) -> str:
         """Return the text at *key*."""
         value = self.required(mapping, key, what)
         if not isinstance(value, str):
-            raise self.error(f"{key!r} of {what} is not text")
+            raise self.error(f"{key!r} of {what} is not a string")
         return value
 
     def integer(self, mapping: dict[str, Value], key: str, what: str) -> int:
@@ -94,7 +94,7 @@ class Document:
         if isinstance(value, str) and _NUMBER.fullmatch(value):
             value = int(value)
         if not isinstance(value, int) or isinstance(value, bool):
-            raise self.error(f"{key!r} of {what} is not a whole number")
+            raise self.error(f"{key!r} of {what} is not an integer")
         if not -(1 << 63) <= value < 1 << 64:
             raise self.error(f"{key!r} of {what} is too large")
         return value

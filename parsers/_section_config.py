@@ -66,22 +66,22 @@ class Sections:
                 current = None
             elif current is not None and (option := _OPTION.fullmatch(line)):
                 if option[1] in current.options:
-                    raise self._source.error("this option stands twice", number)
+                    raise self._source.error("duplicate option", number)
                 current.options[option[1]] = (option[2] or "", number)
             elif heading := _HEADING.fullmatch(line):
                 if (heading[1], heading[2]) in seen:
-                    raise self._source.error("this section stands twice", number)
+                    raise self._source.error("duplicate section", number)
                 seen.add((heading[1], heading[2]))
                 current = ConfigSection(heading[1], heading[2], number, {})
                 self.all.append(current)
             else:
-                raise self._source.error("neither a heading nor an option", number)
+                raise self._source.error("expected a section header or an option", number)
 
     def required(self, section: ConfigSection, key: str) -> str:
         """Return the value of *key*, which must be there."""
         value = section.get(key)
         if not value:
-            raise self._source.error(f"no {key!r} in this section", section.line)
+            raise self._source.error(f"{key!r} is missing in this section", section.line)
         return value
 
     def integer(self, section: ConfigSection, key: str) -> int | None:
@@ -117,7 +117,7 @@ class Sections:
             name, colon, number = word.partition(":")
             line = section.options[key][1]
             if not name:
-                raise self._source.error(f"{key} names no node", line)
+                raise self._source.error(f"{key} has an entry without a node name", line)
             found.append((name, self._source.integer(number, f"priority of {name}", line) if colon else None))
         return tuple(found)
 

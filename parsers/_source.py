@@ -53,12 +53,12 @@ class Source:
     def refuse_nothing(self) -> None:
         """Raise ParseError if there is no text at all."""
         if not self.text.strip():
-            raise self.error("nothing to read")
+            raise self.error("the input is empty")
 
     def refuse_complaint(self) -> None:
         """Raise ParseError if the first line is the error message of a command and not the contents of a file."""
         if self.lines and _COMPLAINT.match(self.lines[0]):
-            raise self.error("an error message instead of the contents", 1)
+            raise self.error("got an error message instead of the file contents", 1)
 
     def integer(self, word: str, what: str, line: int = 0) -> int:
         """Return *word*, decimal or 0x…, as a whole number of at most 64 bits without sign."""
@@ -67,7 +67,7 @@ class Source:
         elif _HEXADECIMAL.fullmatch(word):
             number = int(word, 16)
         else:
-            raise self.error(f"{what} is not a whole number", line)
+            raise self.error(f"{what} is not an integer", line)
         if number >= 1 << 64:
             raise self.error(f"{what} is too large", line)
         return number
@@ -81,7 +81,7 @@ class Source:
     def choice(self, word: str, choices: dict[str, bool], what: str, line: int = 0) -> bool:
         """Return the meaning of *word*, which must be one of *choices*."""
         if word not in choices:
-            raise self.error(f"{what} is none of {', '.join(choices)}", line)
+            raise self.error(f"{what} is not one of {', '.join(choices)}", line)
         return choices[word]
 
 

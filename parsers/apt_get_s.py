@@ -68,12 +68,10 @@ def read(text: str) -> Upgrade:
     source.refuse_nothing()
     at = next((number for number, line in enumerate(source.lines) if _COUNTS.fullmatch(line)), None)
     if at is None:
-        raise source.error("apt does not say how many packages it would upgrade")
+        raise source.error("apt's summary line with the package counts is missing")
     counts = _COUNTS.fullmatch(source.lines[at])
     assert counts is not None
-    upgraded, new, removed, kept_back = (
-        source.integer(word, "a number of packages", at + 1) for word in counts.groups()
-    )
+    upgraded, new, removed, kept_back = (source.integer(word, "a package count", at + 1) for word in counts.groups())
     installs: dict[str, PackageChange] = {}
     removals: dict[str, PackageChange] = {}
     for number, line in enumerate(source.lines[at + 1 :], at + 2):
@@ -84,9 +82,9 @@ def read(text: str) -> Upgrade:
         elif match := _REMOVAL.fullmatch(line):
             removals[match[1]] = PackageChange(match[1], match[2], None)
         elif not (_CONFIGURE.fullmatch(line) or _HALF.fullmatch(line)):
-            raise source.error("not a step of apt's", number)
+            raise source.error("unrecognized action in the apt-get output", number)
     if len(installs) < upgraded + new or len(removals) < removed:
-        raise source.error("there are fewer packages than apt has counted", at + 1)
+        raise source.error("fewer packages are listed than apt's summary line reports", at + 1)
     return Upgrade(upgraded, new, removed, kept_back, tuple(installs.values()), tuple(removals.values()))
 
 

@@ -54,7 +54,7 @@ def read(text: str) -> OsdDump:
     listed = document.sequence(document.required(top, "osds", "the document"), "'osds'")
     osds = sorted((_osd(document, one) for one in listed), key=lambda one: one.id)
     if len({one.id for one in osds}) != len(osds):
-        raise document.error("an OSD stands twice")
+        raise document.error("duplicate OSD")
     return OsdDump(
         epoch=document.integer(top, "epoch", "the document"),
         fsid=document.text(top, "fsid", "the document"),

@@ -44,7 +44,7 @@ def read(text: str) -> OkToStop:
     top = document.mapping(document.top, "the document")
     osds = document.sequence(document.required(top, "osds", "the document"), "'osds'")
     if not all(type(osd) is int for osd in osds):
-        raise document.error("'osds' holds something else than numbers")
+        raise document.error("'osds' must contain only numbers")
     return OkToStop(
         ok_to_stop=document.flag(top, "ok_to_stop", "the document"),
         osds=tuple(osds),

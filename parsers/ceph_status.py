@@ -63,7 +63,7 @@ def read(text: str) -> CephStatus:
     health, osdmap, pgmap = part("health"), part("osdmap"), part("pgmap")
     names = document.sequence(document.required(top, "quorum_names", "the document"), "'quorum_names'")
     if not all(isinstance(name, str) for name in names):
-        raise document.error("'quorum_names' holds something else than names")
+        raise document.error("'quorum_names' must contain only names")
     states = document.sequence(document.required(pgmap, "pgs_by_state", "'pgmap'"), "'pgs_by_state'")
     return CephStatus(
         fsid=document.text(top, "fsid", "the document"),

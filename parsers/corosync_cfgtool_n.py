@@ -97,7 +97,7 @@ def read(text: str) -> Reachability:
     source.refuse_nothing()
     local = _LOCAL.fullmatch(source.lines[0])
     if local is None:
-        raise source.error("no line 'Local node ID'", 1)
+        raise source.error("the line 'Local node ID' is missing", 1)
     nodeid = source.integer(local[1], "Local node ID", 1)
     peers: dict[int, tuple[list[PeerLink], list[tuple[str, str]]]] = {}
     links: list[PeerLink] | None = None
@@ -111,16 +111,16 @@ def read(text: str) -> Reachability:
         elif not line.strip():
             continue
         elif links is None:
-            raise source.error("text before the first node", number)
+            raise source.error("unexpected text before the first node", number)
         elif link := _LINK.fullmatch(line):
             links.append(_link(source, link, number))
         elif (pair := _EXTRA.fullmatch(line)) and pair[1] != "LINK":
             extra.append((pair[1], pair[2]))
         else:
-            raise source.error("not a line of a reachable node", number)
+            raise source.error("unrecognized line in the section of a reachable node", number)
     for peer, (found, _) in peers.items():
         if not found:
-            raise source.error(f"node {peer} is reachable without a link")
+            raise source.error(f"node {peer} is listed as reachable, but has no link")
     made = tuple(Peer(peer, tuple(found), tuple(more)) for peer, (found, more) in peers.items())
     return Reachability(nodeid, local[2], made)
 
@@ -135,7 +135,7 @@ def _link(source: Source, match: re.Match[str], line: int) -> PeerLink:
     flags = tuple(match["flags"].split())
     rest = match["rest"]
     if rest.strip() and not rest.startswith(" "):
-        raise source.error("mtu is not a whole number", line)
+        raise source.error("mtu is not an integer", line)
     return PeerLink(
         number=source.integer(match["number"], "LINK", line),
         transport=match["transport"],

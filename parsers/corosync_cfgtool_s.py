@@ -105,7 +105,7 @@ def read(text: str) -> LinkStatus:
                 links.append(_link(source, start, heading[0]))
             start = [(number, line)]
         elif not start:
-            raise source.error("text before the first link", number)
+            raise source.error("unexpected text before the first link", number)
         elif line.strip():
             start.append((number, line))
     if not links:
@@ -135,7 +135,7 @@ def _heading(source: Source) -> tuple[tuple[int | None, str | None], list[tuple[
         nodeid, transport = source.integer(local[1], "Local node ID", lines[0][0]), local[2]
         lines = lines[1:]
     elif not preamble:
-        raise source.error("no line 'Local node ID'", 1)
+        raise source.error("the line 'Local node ID' is missing", 1)
     return (nodeid, transport), lines
 
 
@@ -154,7 +154,7 @@ def _link(source: Source, lines: list[tuple[int, str]], local: int | None) -> Li
         elif values.get("status") == "" and (peer := _PEER.fullmatch(line)):
             peers.append(_peer(source, peer, at))
         else:
-            raise source.error("not a line of a link", at)
+            raise source.error("unrecognized line in the section of a link", at)
     address = values.get("addr") or values.get("id")
     if not address:
         raise source.error("this link has no address", number)
@@ -180,5 +180,5 @@ def _peer(source: Source, match: re.Match[str], line: int) -> LinkPeer:
     if flags:
         state = NOT_ENABLED if flags[1] == "0" else CONNECTED if flags[2] == "1" else DISCONNECTED
     elif state.startswith("link "):
-        raise source.error("not the state of a link", line)
+        raise source.error("unrecognized link state", line)
     return LinkPeer(number, None, state) if match["id"] else LinkPeer(None, number, state)

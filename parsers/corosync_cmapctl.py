@@ -69,7 +69,7 @@ class CmapDump:
         if entry is None:
             return None
         if not _WHOLE.fullmatch(entry.value):
-            raise ParseError(NAME, f"{key} is not a whole number", entry.value)
+            raise ParseError(NAME, f"{key} is not an integer", entry.value)
         return int(entry.value)
 
     def under(self, prefix: str) -> tuple[CmapEntry, ...]:
@@ -114,13 +114,13 @@ def read(text: str) -> CmapDump:
     for number, line in enumerate(source.lines, 1):
         match = _ENTRY.fullmatch(line)
         if match is None:
-            raise source.error("not a line of the form 'key (type) = value'", number)
+            raise source.error("expected a line of the form 'key (type) = value'", number)
         if match[2] in _WHOLE_TYPES and not _WHOLE.fullmatch(match[3]):
-            raise source.error(f"not a number of type {match[2]}", number)
+            raise source.error(f"expected a number of type {match[2]}", number)
         entries.append(CmapEntry(match[1], match[2], match[3]))
     dump = CmapDump(tuple(entries))
     if len(dump._index) != len(entries):
-        raise source.error("a key stands twice")
+        raise source.error("duplicate key")
     return dump
 
 
@@ -144,7 +144,7 @@ def _knet_link(dump: CmapDump, nodeid: int, link: int) -> KnetLink:
         key = f"stats.knet.node{nodeid}.link{link}.{name}"
         value = dump.int(key)
         if value is None:
-            raise ParseError(NAME, f"no {key}")
+            raise ParseError(NAME, f"key {key} is missing")
         return value
 
     return KnetLink(

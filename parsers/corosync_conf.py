@@ -117,7 +117,7 @@ class CorosyncConf:
         """
         found = self.find(name)
         if found is None:
-            raise ParseError(NAME, f"no section {name!r}")
+            raise ParseError(NAME, f"section {name!r} is missing")
         return found
 
     def find(self, name: str) -> Section | None:
@@ -215,7 +215,7 @@ def read(text: str) -> CorosyncConf:
     Raises:
         ParseError: a line is not understood, a brace is missing, a top level section stands twice, a required setting
             is
-            missing or malformed, or two nodes share an id or a name.
+            missing or malformed, or two nodes have the same ID or name.
     """
     source = Source(NAME, text)
     source.refuse_nothing()
@@ -224,16 +224,16 @@ def read(text: str) -> CorosyncConf:
     for item in conf.items:
         if isinstance(item, Section):
             if item.name in seen:
-                raise source.error("this section stands twice", item.line)
+                raise source.error("duplicate section", item.line)
             seen.add(item.name)
     for name in _PROPERTIES:
         getattr(conf, name)
     nodes = conf.nodes
     if not nodes:
-        raise source.error("no node in the node list", conf.section("nodelist").line)
+        raise source.error("the node list is empty", conf.section("nodelist").line)
     names = [node.name for node in nodes if node.name is not None]
     if len({node.nodeid for node in nodes}) != len(nodes) or len(set(names)) != len(names):
-        raise source.error("two nodes share an id or a name", conf.section("nodelist").line)
+        raise source.error("two nodes have the same ID or name", conf.section("nodelist").line)
     return conf
 
 
@@ -261,7 +261,7 @@ def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]: 
 
 
 def _missing(section: Section, key: str) -> ParseError:
-    return ParseError(NAME, f"no {key!r} in this section", section.opening, section.line)
+    return ParseError(NAME, f"{key!r} is missing in this section", section.opening, section.line)
 
 
 def _integer(section: Section, key: str) -> int:
@@ -276,7 +276,7 @@ def _optional_integer(section: Section, key: str) -> int | None:
     if setting is None:
         return None
     if not _WHOLE.fullmatch(setting.value):
-        raise ParseError(NAME, f"{key} is not a whole number", setting.raw or setting.value, setting.line)
+        raise ParseError(NAME, f"{key} is not an integer", setting.raw or setting.value, setting.line)
     return int(setting.value)
 
 

@@ -75,19 +75,19 @@ def read(text: str) -> QdeviceStatus:
         following = lines[number] if number < len(lines) else ""
         if len(following) > 2 and not following.strip("-"):
             if line in blocks:
-                raise source.error("this section stands twice", number)
+                raise source.error("duplicate section", number)
             current = blocks.setdefault(line, Values(source, repr(line), number))
         elif not line.strip() or not line.strip("-"):
             continue
         elif current is None:
-            raise source.error("text before the first section", number)
+            raise source.error("unexpected text before the first section", number)
         elif line.startswith((" ", "\t")):
             current.add_below(line, number)
         else:
             current.add(line, number)
     for name in (_OWN, _NET):
         if name not in blocks:
-            raise source.error(f"no section {name!r}")
+            raise source.error(f"section {name!r} is missing")
     own, net = blocks[_OWN], blocks[_NET]
     nodeid = source.integer(own.required("Node ID"), "Node ID")
     return QdeviceStatus(

@@ -88,7 +88,7 @@ def read(text: str) -> tuple[QnetdCluster, ...]:
     """
     source = Source(NAME, text)
     if source.lines and not source.text.strip():
-        raise source.error("blank lines only")
+        raise source.error("the input has only blank lines")
     clusters: list[tuple[str, Values, list[tuple[int, Values]]]] = []
     for number, line in enumerate(source.lines, 1):
         if heading := _CLUSTER.fullmatch(line):
@@ -98,7 +98,7 @@ def read(text: str) -> tuple[QnetdCluster, ...]:
         elif not line.strip():
             continue
         elif not clusters:
-            raise source.error("text before the first cluster", number)
+            raise source.error("unexpected text before the first cluster", number)
         elif client := _CLIENT.fullmatch(line):
             nodeid = source.integer(client[1], "Node ID", number)
             if any(nodeid == other for other, _ in clusters[-1][2]):
@@ -109,7 +109,7 @@ def read(text: str) -> tuple[QnetdCluster, ...]:
         elif line.startswith("    ") and not clusters[-1][2]:
             clusters[-1][1].add(line[4:], number)
         else:
-            raise source.error("not a line of corosync-qnetd-tool", number)
+            raise source.error("unrecognized line in the corosync-qnetd-tool output", number)
     return tuple(_cluster(name, values, clients) for name, values, clients in clusters)
 
 

@@ -146,7 +146,7 @@ def read(text: str) -> QuorumStatus:
     votes_line, votes_text = pairs.take(_VOTES, "Quorum")
     votes, _, activity = votes_text.partition(" ")
     if activity not in ("", "Activity blocked"):
-        raise source.error("unknown text after Quorum", votes_line)
+        raise source.error("unexpected text after the Quorum value", votes_line)
     line, quorate = pairs.take(_QUORUM, "Quorate")
     listed = _members(source, sections)
     status = QuorumStatus(
@@ -167,11 +167,11 @@ def read(text: str) -> QuorumStatus:
         extra=pairs.rest(),
     )
     if len(status.members) != status.node_count:
-        raise source.error(f"{status.node_count} nodes are counted, but {len(status.members)} listed")
+        raise source.error(f"the node count is {status.node_count}, but {len(status.members)} members are listed")
     if sum(member.local for member in status.members) != 1:
-        raise source.error("not exactly one member is marked (local)")
+        raise source.error("exactly one member must be marked (local)")
     if "Qdevice" in status.flags and status.qdevice is None:
-        raise source.error("the flags say Qdevice, but its line is missing")
+        raise source.error("the Qdevice flag is set, but the Qdevice line is missing")
     return status
 
 
@@ -207,11 +207,11 @@ def _sections(source: Source) -> _Sections:
         following = lines[number] if number < len(lines) else ""
         if _is_rule(following):
             if line.strip() in found:
-                raise source.error("this section stands twice", number)
+                raise source.error("duplicate section", number)
             current = found.setdefault(line.strip(), [])
         elif line.strip() and not _is_rule(line):
             if current is None:
-                raise source.error("text before the first section", number)
+                raise source.error("unexpected text before the first section", number)
             current.append((number, line))
     return found
 
@@ -232,16 +232,16 @@ class _Pairs:
             for number, line in lines:
                 match = _PAIR.fullmatch(line.rstrip())
                 if match is None:
-                    raise source.error("not a line of the form 'Key: value'", number)
+                    raise source.error("expected a line of the form 'Key: value'", number)
                 if (section, match[1]) in self._values:
-                    raise source.error("this key stands twice", number)
+                    raise source.error("duplicate key", number)
                 self._values[section, match[1]] = (number, match[2] or "")
 
     def take(self, section: str, key: str, *, may_be_empty: bool = False) -> tuple[int, str]:
         """Remove and return the line number and value of *key*."""
         number, value = self._values.pop((section, key), (0, ""))
         if not number:
-            raise self._source.error(f"no line {key!r} under {section!r}")
+            raise self._source.error(f"the line {key!r} is missing under {section!r}")
         if not value and not may_be_empty:
             raise self._source.error(f"{key!r} is empty", number)
         return number, value
@@ -258,10 +258,10 @@ class _Pairs:
 def _members(source: Source, sections: _Sections) -> MemberList:
     lines = sections.get(_MEMBERS)
     if not lines:
-        raise source.error(f"no section {_MEMBERS!r} with a table")
+        raise source.error(f"the table under {_MEMBERS!r} is missing")
     columns = lines[0][1].split()
     if columns[:2] != ["Nodeid", "Votes"] or columns[-1] != "Name":
-        raise source.error("not the heading of the membership table", lines[0][0])
+        raise source.error("expected the header of the membership table", lines[0][0])
     members: list[Member] = []
     qdevice: QdeviceRow | None = None
     for number, line in lines[1:]:
@@ -270,7 +270,7 @@ def _members(source: Source, sections: _Sections) -> MemberList:
             members.append(_member(source, tuple(columns[2:-1]), number, line))
             continue
         if qdevice is not None:
-            raise source.error("a second Qdevice line", number)
+            raise source.error("duplicate Qdevice line", number)
         configured = row["configured"]
         qdevice = QdeviceRow(
             votes=source.integer(row["votes"], "Votes", number),
@@ -279,7 +279,7 @@ def _members(source: Source, sections: _Sections) -> MemberList:
         )
     ids = [member.nodeid for member in members]
     if len(set(ids)) != len(ids):
-        raise source.error("a node id is listed twice")
+        raise source.error("a node ID is listed twice")
     return MemberList(tuple(members), qdevice)
 
 
@@ -289,16 +289,16 @@ def _member(source: Source, columns: tuple[str, ...], number: int, line: str) ->
     if unknown:
         words = line.split(maxsplit=2 + len(columns))
         if len(words) < 2 + len(columns):
-            raise source.error("fewer words than columns", number)
+            raise source.error("the row has fewer fields than the table has columns", number)
         extra = [(column, word) for column, word in zip(columns, words[2:], strict=False) if column != "Qdevice"]
         known = [word for column, word in zip(columns, words[2:], strict=False) if column == "Qdevice"]
         line = " ".join([*words[:2], *known, *words[2 + len(columns) :]])
     match = (_ROW_QDEVICE if "Qdevice" in columns else _ROW).fullmatch(line)
     if match is None:
-        raise source.error("not a line of the membership table", number)
+        raise source.error("unrecognized line in the membership table", number)
     nodeid = source.integer(match["nodeid"], "Nodeid", number)
     if nodeid == 0:
-        raise source.error("node id 0 belongs to the Qdevice", number)
+        raise source.error("node ID 0 is reserved for the QDevice", number)
     if match["note"] is not None:
         extra.append((NOTE, match["note"]))
     return Member(

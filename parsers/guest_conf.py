@@ -163,7 +163,7 @@ def read(text: str) -> GuestConf:
                 if key == "snaptime" and _seconds(value) is None:
                     odd.append(number)
     if odd and (_REFUSAL.match(source.lines[0]) or not (understood or main.comments)):
-        raise source.error("neither an option, a section nor a comment", odd[0])
+        raise source.error("expected an option, a section or a comment", odd[0])
     rest = [section for section in sections.values() if section.name not in _PENDING]
     pending = [section for section in sections.values() if section.name in _PENDING]
     return GuestConf(

@@ -78,19 +78,19 @@ def read(text: str) -> SnapshotTree:
     for number, line in enumerate(source.lines, 1):
         match = _LINE.fullmatch(line)
         if match is None:
-            raise source.error("not a line of listsnapshot", number)
+            raise source.error("unrecognized line in the listsnapshot output", number)
         indent, name = len(match["indent"]), match["name"]
         while branch and branch[-1][0] >= indent:
             branch.pop()
         if indent and not branch:
-            raise source.error("a snapshot without the one it stands on", number)
+            raise source.error("the parent of this snapshot is missing", number)
         if branch and branch[-1][1] == CURRENT:
-            raise source.error("a snapshot below the current state", number)
+            raise source.error("a snapshot is listed as a child of the current state", number)
         parent = branch[-1][1] if branch else None
         if any(name == snapshot.name for snapshot in snapshots):
             raise source.error("this snapshot is listed twice", number)
         if (name == CURRENT) != (match["time"] is None):
-            raise source.error("a snapshot without a time, or the current state with one", number)
+            raise source.error("a snapshot must have a timestamp, and the current state must not", number)
         snapshots.append(ListedSnapshot(name, len(branch), parent, match["time"], match["text"] or ""))
         branch.append((indent, name))
     current = [snapshot for snapshot in snapshots if snapshot.name == CURRENT]

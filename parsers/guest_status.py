@@ -50,15 +50,15 @@ def read(text: str) -> GuestStatus:
     for number, line in enumerate(source.lines, 1):
         match = _LINE.fullmatch(line)
         if match is None or len(match[1]) > len(path):
-            raise source.error("not a line of the form 'key: value'", number)
+            raise source.error("expected a line of the form 'key: value'", number)
         path = [*path[: len(match[1])], match[2]]
         name = "/".join(path)
         if name in values:
-            raise source.error("this value stands twice", number)
+            raise source.error("duplicate key", number)
         values[name] = match[3] or ""
     status = values.pop("status", "")
     if not _STATUS.fullmatch(status):
-        raise source.error("no status")
+        raise source.error("the status line is missing")
     return GuestStatus(status, tuple(values.items()))
 
 

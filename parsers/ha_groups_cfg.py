@@ -59,7 +59,7 @@ def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, A
 
 def _group(sections: Sections, section: ConfigSection) -> HaGroup:
     if section.type != "group":
-        raise sections.error_at(section, "not the heading of a group")
+        raise sections.error_at(section, "expected the header of an HA group")
     sections.required(section, "nodes")
     return HaGroup(
         name=section.id,

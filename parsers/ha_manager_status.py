@@ -147,16 +147,16 @@ def read(text: str) -> HaStatus:
         if kind in patterns:
             match = patterns[kind].fullmatch(line)
             if match is None:
-                raise source.error(f"not a line about {kind}", number)
+                raise source.error(f"unrecognized {kind} line", number)
             if found[kind] and (kind in ("quorum", "master", "fencing") or match[1] in {old[1] for old in found[kind]}):
-                raise source.error("this is listed twice", number)
+                raise source.error("duplicate line", number)
             found[kind].append(match)
         elif number > 1 and _OTHER.fullmatch(line):
             other.append(line)
         else:
-            raise source.error("not a line of ha-manager status", number)
+            raise source.error("unrecognized line in the ha-manager status output", number)
     if not found["quorum"]:
-        raise source.error("no line about quorum")
+        raise source.error("the quorum line is missing")
     return HaStatus(
         quorum=HaQuorum(found["quorum"][0]["ok"] is not None, found["quorum"][0]["node"]),
         master=next((HaMaster(m["node"], m["state"], m["date"], m["remark"] or "") for m in found["master"]), None),

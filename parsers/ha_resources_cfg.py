@@ -76,7 +76,7 @@ def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, A
 
 def _resource(sections: Sections, section: ConfigSection) -> HaResource:
     if not _VMID.fullmatch(section.id):
-        raise sections.error_at(section, "not the number of a guest")
+        raise sections.error_at(section, "expected a VMID")
     return HaResource(
         sid=f"{section.type}:{section.id}",
         type=section.type,

@@ -102,7 +102,7 @@ def read(text: str) -> CurrentStatus:
     """Read the current HA status.
 
     Raises:
-        ParseError: not JSON, no entry about quorum, an entry twice, or a required key is missing.
+        ParseError: not JSON, the quorum entry is missing, an entry twice, or a required key is missing.
     """
     document = Document(NAME, text)
     entries: dict[str, list[dict[str, Value]]] = {}
@@ -111,12 +111,12 @@ def read(text: str) -> CurrentStatus:
         entry = document.mapping(value, "an entry")
         identity = document.text(entry, "id", "an entry")
         if identity in seen:
-            raise document.error(f"entry {identity!r} stands twice")
+            raise document.error(f"duplicate entry {identity!r}")
         seen.add(identity)
         entries.setdefault(document.text(entry, "type", f"entry {identity!r}"), []).append(entry)
     quorum = _only(document, entries, "quorum")
     if quorum is None:
-        raise document.error("no entry about quorum")
+        raise document.error("the quorum entry is missing")
     master = _only(document, entries, "master")
     fencing = _only(document, entries, "fencing")
     return CurrentStatus(

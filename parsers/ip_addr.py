@@ -61,7 +61,7 @@ def read(text: str) -> tuple[Interface, ...]:
     document = Document(NAME, text)
     found = document.sequence(document.top, "the document")
     if not found:
-        raise document.error("no interface at all")
+        raise document.error("no network interface is listed")
     return tuple(_interface(document, value) for value in found)
 
 

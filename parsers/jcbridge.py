@@ -48,7 +48,7 @@ EXPECTED: Mapping[str, _Expected] = {
         "pool",
         "state",
         "config",
-        refuse=(_ROUNDED, "rounded numbers, which jc takes for exact ones: ask zpool status -p"),
+        refuse=(_ROUNDED, "the output has rounded numbers, which jc would treat as exact; use zpool status -p"),
     ),
 }
 """The parsers of jc that may be used, and what their input and output must hold."""
@@ -72,18 +72,18 @@ def read(parser: str, text: str, exit_status: int = 0) -> list[dict[str, Any]]:
     expected = EXPECTED[parser]
     beginning = next((line for line in text.splitlines() if line.strip()), "")
     if exit_status != 0:
-        raise ParseError(parser, f"the command ended with {exit_status}", beginning)
+        raise ParseError(parser, f"the command exited with code {exit_status}", beginning)
     if not expected.text.search(text):
-        raise ParseError(parser, "not the output of this command", beginning)
+        raise ParseError(parser, "the text is not the output of this command", beginning)
     if expected.refuse and (match := expected.refuse[0].search(text)):
         raise ParseError(parser, expected.refuse[1], match[0].strip(), text[: match.start()].count("\n") + 1)
     records = _jc(parser, text, beginning)
     if not records:
-        raise ParseError(parser, "no record in it", beginning)
+        raise ParseError(parser, "the output contains no record", beginning)
     for record in records:
         missing = sorted(key for key in expected.keys if record.get(key) in (None, "", [], {}))
         if missing:
-            raise ParseError(parser, f"a record without {', '.join(missing)}", beginning)
+            raise ParseError(parser, f"a record is missing {', '.join(missing)}", beginning)
     return records
 
 
@@ -94,8 +94,10 @@ def _jc(parser: str, text: str, beginning: str) -> list[dict[str, Any]]:
         found = jc.parse(parser, text, quiet=True)
     except Exception as error:
         # jc raises whatever its parsers stumble over: KeyError, IndexError, ValueError, its own errors.
-        raise ParseError(parser, f"jc does not understand it: {type(error).__name__}: {error}", beginning) from error
+        raise ParseError(
+            parser, f"jc could not parse the output: {type(error).__name__}: {error}", beginning
+        ) from error
     records = [found] if isinstance(found, dict) else found
     if not isinstance(records, list) or not all(isinstance(record, dict) for record in records):
-        raise ParseError(parser, "no record in it", beginning)
+        raise ParseError(parser, "the output contains no record", beginning)
     return records

@@ -65,7 +65,7 @@ def read_lines(lines: Iterable[str]) -> Iterator[JournalEntry]:
         if line == NOTHING:
             continue
         if not line.startswith("{"):
-            raise ParseError(NAME, "not an object", line, number)
+            raise ParseError(NAME, "expected a JSON object", line, number)
         try:
             entry = _read(Document(NAME, line))
         except ParseError as error:
@@ -97,7 +97,7 @@ def _text(document: Document, value: Any) -> str:
         return "\n".join(parts)
     if all(isinstance(part, int) and not isinstance(part, bool) and 0 <= part < 256 for part in parts):
         return bytes(parts).decode("utf-8", "replace")
-    raise document.error("a field is neither text nor bytes")
+    raise document.error("a field is neither a string nor a byte array")
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001

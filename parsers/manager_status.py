@@ -148,7 +148,7 @@ def _service(document: Document, sid: str, value: Value) -> ServiceStatus:
 
     failed = document.sequence(service.get("failed_nodes") or [], "'failed_nodes'")
     if not all(isinstance(node, str) for node in failed):
-        raise document.error(f"'failed_nodes' of {what} holds something else than names")
+        raise document.error(f"'failed_nodes' of {what} must contain only names")
     return ServiceStatus(
         sid=sid,
         state=document.text(service, "state", what),

@@ -57,10 +57,10 @@ def read(text: str) -> tuple[PctGuest, ...]:
         return ()
     columns = source.lines[0].split()
     if columns[:4] != _HEADING:
-        raise source.error("not the heading of pct list", 1)
+        raise source.error("expected the table header of pct list", 1)
     guests = [_guest(source, columns[4:], number, line) for number, line in enumerate(source.lines[1:], 2)]
     if not guests:
-        raise source.error("a heading without a container")
+        raise source.error("the table has a header, but lists no container")
     if len({guest.vmid for guest in guests}) != len(guests):
         raise source.error("a container is listed twice")
     return tuple(guests)
@@ -75,7 +75,7 @@ def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, A
 def _guest(source: Source, columns: list[str], number: int, line: str) -> PctGuest:
     row = _ROW.fullmatch(line)
     if row is None or len(row["rest"].split()) != len(columns):
-        raise source.error("not a line of pct list", number)
+        raise source.error("unrecognized line in the pct list output", number)
     vmid = source.integer(row["vmid"], "VMID", number)
     extra = tuple(zip(columns, row["rest"].split(), strict=True))
     return PctGuest(vmid, row["status"], row["lock"], row["name"], extra)

@@ -91,16 +91,16 @@ def read(text: str) -> Members:
     document = Document(NAME, text)
     top = document.mapping(document.top, "the document")
     if "cluster" not in top and not top.keys() <= _TOP:
-        raise document.error("no 'cluster', but keys that are not known")
+        raise document.error("'cluster' is missing, and unknown keys are present")
     listed = document.mapping(top.get("nodelist", {}), "'nodelist'")
     nodes = tuple(_node(document, name, value) for name, value in listed.items())
     cluster = _cluster(document, top["cluster"]) if "cluster" in top else None
     if cluster is None and nodes:
         raise document.error("there is a 'nodelist', but no 'cluster'")
     if cluster is not None and cluster.node_count != len(nodes):
-        raise document.error(f"{cluster.node_count} nodes are counted, but {len(nodes)} listed")
+        raise document.error(f"the node count is {cluster.node_count}, but {len(nodes)} nodes are listed")
     if len({node.nodeid for node in nodes}) != len(nodes):
-        raise document.error("a node id stands twice")
+        raise document.error("duplicate node ID")
     return Members(
         nodename=document.text(top, "nodename", "the document"),
         version=document.integer(top, "version", "the document"),

@@ -63,13 +63,13 @@ def read(text: str) -> VmList:
     document = Document(NAME, text)
     top = document.mapping(document.top, "the document")
     if "ids" not in top and not top.keys() <= _TOP:
-        raise document.error("no 'ids', but keys that are not known")
+        raise document.error("'ids' is missing, and unknown keys are present")
     ids = document.mapping(top.get("ids", {}), "'ids'")
     source = Source(NAME, text)
     guests = [_guest(document, source.integer(key, f"guest {key!r}"), value) for key, value in ids.items()]
     guests.sort(key=lambda guest: guest.vmid)
     if len({guest.vmid for guest in guests}) != len(guests):
-        raise document.error("a guest stands twice")
+        raise document.error("duplicate VMID")
     return VmList(document.integer(top, "version", "the document"), tuple(guests), document.extra(top, _TOP))
 
 

@@ -51,7 +51,7 @@ def read(text: str) -> tuple[StorageStatus, ...]:
     source = Source(NAME, text)
     source.refuse_nothing()
     if not _HEADING.fullmatch(source.lines[0]):
-        raise source.error("not the heading of pvesm status", 1)
+        raise source.error("expected the table header of pvesm status", 1)
     storages = [_storage(source, number, line) for number, line in enumerate(source.lines[1:], 2)]
     if len({storage.name for storage in storages}) != len(storages):
         raise source.error("a storage is listed twice")
@@ -67,6 +67,6 @@ def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, A
 def _storage(source: Source, number: int, line: str) -> StorageStatus:
     row = _ROW.fullmatch(line)
     if row is None:
-        raise source.error("not a line of pvesm status", number)
+        raise source.error("unrecognized line in the pvesm status output", number)
     available, total = (source.integer(row[key.lower()], key, number) for key in ("Available", "Total"))
     return StorageStatus(row["name"], row["type"], row["status"], available, total)

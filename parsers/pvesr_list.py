@@ -56,7 +56,7 @@ def read(text: str) -> tuple[ListedJob, ...]:
     source = Source(NAME, text)
     source.refuse_nothing()
     if source.lines[0].split() != _HEADING:
-        raise source.error("not the heading of pvesr list", 1)
+        raise source.error("expected the table header of pvesr list", 1)
     jobs = [_job(source, number, line) for number, line in enumerate(source.lines[1:], 2)]
     if len({job.id for job in jobs}) != len(jobs):
         raise source.error("a job is listed twice")
@@ -72,7 +72,7 @@ def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, A
 def _job(source: Source, number: int, line: str) -> ListedJob:
     row = _ROW.fullmatch(line)
     if row is None:
-        raise source.error("not a line of pvesr list", number)
+        raise source.error("unrecognized line in the pvesr list output", number)
     rate = None if row["rate"] == "-" else source.fraction(row["rate"], "Rate", number)
     enabled = source.choice(row["enabled"], _ENABLED, "Enabled", number)
     return ListedJob(row["id"], row["target"], row["schedule"], rate, enabled)

@@ -67,7 +67,7 @@ def read(text: str) -> tuple[JobStatus, ...]:
     source = Source(NAME, text)
     source.refuse_nothing()
     if source.lines[0].split() != _HEADING:
-        raise source.error("not the heading of pvesr status", 1)
+        raise source.error("expected the table header of pvesr status", 1)
     jobs: list[JobStatus] = []
     for number, line in enumerate(source.lines[1:], 2):
         if _JOB.fullmatch(line):
@@ -75,7 +75,7 @@ def read(text: str) -> tuple[JobStatus, ...]:
         elif jobs and jobs[-1].state not in ("OK", "SYNCING"):
             jobs[-1] = replace(jobs[-1], state=f"{jobs[-1].state}\n{line}")
         else:
-            raise source.error("not a line of pvesr status", number)
+            raise source.error("unrecognized line in the pvesr status output", number)
     if len({job.id for job in jobs}) != len(jobs):
         raise source.error("a job is listed twice")
     return tuple(jobs)
@@ -90,7 +90,7 @@ def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, A
 def _job(source: Source, number: int, line: str) -> JobStatus:
     row = _ROW.fullmatch(line)
     if row is None:
-        raise source.error("not a line of pvesr status", number)
+        raise source.error("unrecognized line in the pvesr status output", number)
     return JobStatus(
         id=row["id"],
         enabled=source.choice(row["enabled"], _ENABLED, "Enabled", number),

@@ -47,9 +47,9 @@ def read(text: str) -> PveVersion:
     source.refuse_nothing()
     match = _LINE.fullmatch(source.lines[0])
     if match is None:
-        raise source.error("not the line of pveversion", 1)
+        raise source.error("expected the version line of pveversion", 1)
     if len(source.lines) > 1:
-        raise source.error("text after the line of pveversion", 2)
+        raise source.error("unexpected text after the version line", 2)
     return PveVersion(match[1], match[2], match[3], match[4])
 
 

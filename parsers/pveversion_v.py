@@ -62,7 +62,7 @@ def read(text: str) -> PackageVersions:
     for number, line in enumerate(source.lines, 1):
         match = _LINE.fullmatch(line)
         if match is None:
-            raise source.error("not a line of pveversion -v", number)
+            raise source.error("unrecognized line in the pveversion -v output", number)
         if match["name"] in packages:
             raise source.error("this package is listed twice", number)
         packages[match["name"]] = PackageVersion(match["name"], match["version"], match["bad"] or match["note"])

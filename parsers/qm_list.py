@@ -54,19 +54,19 @@ def read(text: str) -> tuple[QmGuest, ...]:
     """Read ``qm list``; no text at all means no machine, so check the exit status first.
 
     Raises:
-        ParseError: the heading or a column of it is missing, a machine is listed twice, or a line is not understood.
+        ParseError: the heading or a column of it is missing, a VM is listed twice, or a line is not understood.
     """
     source = Source(NAME, text)
     if not source.lines:
         return ()
     columns = source.lines[0].split()
     if columns[:6] != _HEADING:
-        raise source.error("not the heading of qm list", 1)
+        raise source.error("expected the table header of qm list", 1)
     guests = [_guest(source, columns[6:], number, line) for number, line in enumerate(source.lines[1:], 2)]
     if not guests:
-        raise source.error("a heading without a machine")
+        raise source.error("the table has a header, but lists no VM")
     if len({guest.vmid for guest in guests}) != len(guests):
-        raise source.error("a machine is listed twice")
+        raise source.error("a VM is listed twice")
     return tuple(guests)
 
 
@@ -79,7 +79,7 @@ def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, A
 def _guest(source: Source, columns: list[str], number: int, line: str) -> QmGuest:
     row = _ROW.fullmatch(line)
     if row is None or len(row["rest"].split()) != len(columns):
-        raise source.error("not a line of qm list", number)
+        raise source.error("unrecognized line in the qm list output", number)
     return QmGuest(
         vmid=source.integer(row["vmid"], "VMID", number),
         name=row["name"].lstrip(),

@@ -76,7 +76,7 @@ def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, A
 def _job(sections: Sections, section: ConfigSection) -> ReplicationJob:
     match = _ID.fullmatch(section.id)
     if match is None:
-        raise sections.error_at(section, "not the id of a replication job")
+        raise sections.error_at(section, "invalid replication job ID")
     return ReplicationJob(
         id=section.id,
         guest=int(match[1]),

@@ -104,7 +104,7 @@ def _state(document: Document, guest: str, target: str, value: Value) -> Replica
     state = document.mapping(value, what)
     storages = document.sequence(state.get("storeid_list", []), f"'storeid_list' of {what}")
     if not all(isinstance(storage, str) for storage in storages):
-        raise document.error(f"'storeid_list' of {what} holds something else than names")
+        raise document.error(f"'storeid_list' of {what} must contain only names")
 
     def text(key: str) -> str | None:
         return document.text(state, key, what) if state.get(key) is not None else None

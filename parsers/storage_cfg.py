@@ -60,7 +60,7 @@ def read(text: str) -> tuple[Storage, ...]:
     storages: list[Storage] = []
     for section in sections.all:
         if section.id in seen:
-            raise sections.error_at(section, "this storage stands twice")
+            raise sections.error_at(section, "duplicate storage ID")
         seen.add(section.id)
         storages.append(
             Storage(

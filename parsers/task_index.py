@@ -57,7 +57,7 @@ def read(text: str) -> tuple[Task, ...]:
     """
     source = Source(NAME, text)
     if source.lines and not source.text.strip():
-        raise source.error("blank lines only")
+        raise source.error("the input has only blank lines")
     return tuple(_task(source, number, line) for number, line in enumerate(source.lines, 1))
 
 
@@ -69,7 +69,7 @@ def read_upid(text: str) -> Upid:
     """
     match = PATTERN.fullmatch(text.strip())
     if match is None:
-        raise Source(NAME, text).error("not a UPID")
+        raise Source(NAME, text).error("invalid task ID (UPID)")
     return build(match)
 
 
@@ -82,11 +82,11 @@ def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, A
 def _task(source: Source, number: int, line: str) -> Task:
     match = PATTERN.match(line)
     if match is None:
-        raise source.error("not the line of a task", number)
+        raise source.error("unrecognized line in the task list", number)
     rest = line[match.end() :]
     if _RUNNING.fullmatch(rest):
         return Task(build(match), None, None)
     end = _END.fullmatch(rest)
     if end is None:
-        raise source.error("neither a running nor an ended task", number)
+        raise source.error("the line describes neither a running nor a finished task", number)
     return Task(build(match), int(end["end"], 16), end["status"].rstrip())

@@ -48,7 +48,7 @@ def read(text: str) -> TaskLog:
     source = Source(NAME, text)
     lines = source.lines
     if len(lines) == 1 and _READER.match(lines[0]):
-        raise source.error("an error message instead of the contents", 1)
+        raise source.error("got an error message instead of the file contents", 1)
     # An error may have several lines: the end is the last line that looks like one.
     for number in range(len(lines), 0, -1):
         match = _END.fullmatch(lines[number - 1])

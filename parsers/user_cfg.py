@@ -72,11 +72,11 @@ def read(text: str) -> UserCfg:
             continue
         match = _LINE.fullmatch(line)
         if match is None:
-            raise source.error("not the line of a user, group, role, token, permission or pool", number)
+            raise source.error("expected a user, group, role, token, permission or pool", number)
         if match[1] == "pool":
             pool = _pool(source, number, match[2])
             if pool.name in pools:
-                raise source.error("this pool stands twice", number)
+                raise source.error("duplicate pool", number)
             pools[pool.name] = pool
         elif match[1] not in _OTHERS:
             extra.append((match[1], match[2]))
@@ -92,10 +92,10 @@ def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]: 
 def _pool(source: Source, number: int, rest: str) -> Pool:
     fields = [field.strip() for field in rest.split(":")]
     if len(fields) > 5 or (len(fields) == 5 and fields[4]):
-        raise source.error("more than a pool's name, comment, guests and storages", number)
+        raise source.error("too many fields: a pool has a name, a comment, guests and storages", number)
     name, comment, vmids, storages = (fields + [""] * 3)[:4]
     if not _POOL.fullmatch(name):
-        raise source.error("not the name of a pool", number)
+        raise source.error("invalid pool name", number)
     return Pool(
         name=name,
         comment=percent_decoded(comment),

@@ -72,7 +72,7 @@ class ZfsEntry:
         if value is None:
             return None
         if not _WHOLE.fullmatch(value):
-            raise ParseError(NAME, f"{column} is not a whole number", value)
+            raise ParseError(NAME, f"{column} is not an integer", value)
         return int(value)
 
 
@@ -92,10 +92,10 @@ def read(text: str, columns: tuple[str, ...] = DEFAULT) -> tuple[ZfsEntry, ...]:
     for number, line in enumerate(source.lines, 1):
         values = line.split("\t")
         if len(values) != len(columns) or not _NAME.fullmatch(values[0]):
-            raise source.error(f"not {len(columns)} columns {','.join(columns)}", number)
+            raise source.error(f"expected {len(columns)} columns: {','.join(columns)}", number)
         for column, value in zip(columns, values, strict=True):
             if column in _NUMBERS and value != "-" and not _WHOLE.fullmatch(value):
-                raise source.error(f"{column} is not a whole number", number)
+                raise source.error(f"{column} is not an integer", number)
         entries.append(ZfsEntry(values[0], tuple(zip(columns[1:], values[1:], strict=True))))
     if "property" not in columns and len({entry.name for entry in entries}) != len(entries):
         raise source.error("a name is listed twice")
