@@ -1,8 +1,8 @@
-"""Snapshots of guests."""
+"""Manage snapshots of VMs and containers."""
 
 from pvefleet.app.task import fleet
 
-_WAIT = "Seconds to wait at most for a guest that is locked or being replicated; the others go on meanwhile."
+_WAIT = "Maximum seconds to wait for a guest that is locked or being replicated. Other guests are not delayed."
 
 
 @fleet(
@@ -11,22 +11,21 @@ _WAIT = "Seconds to wait at most for a guest that is locked or being replicated;
     names=("guests",),
     reads=True,
     local=True,
-    help={"guests": "Which guests: 100,200-220,web*,@node-X,@tag-X,@pool-X,@running,@stopped; a leading - excludes."},
+    help={"guests": "Select guests: 100,200-220,web*,@node-X,@tag-X,@pool-X,@running,@stopped; a leading - excludes."},
 )
 def list_(c, guests="@all"):
-    """List all snapshots as trees.
+    """List the snapshot tree of each guest.
 
-    Of the whole cluster, those of guests on dead nodes too. With age, memory, who
-    made them, what is half made, and where each guest stands now. From the
-    configuration files: needs neither the API nor quorum nor the node that owns
-    the guest. -H narrows the list to the guests of its nodes.
-    Exit codes: 0 all was seen, 2 a selector that is wrong or matches nothing, 4
-    warnings, 5 critical, 11 no node could be read, 13 something was not
-    understood.
+    Covers the whole cluster, including guests on offline nodes. Shows each
+    snapshot's age, origin, saved RAM and incomplete state, and marks the guest's
+    current state. Reads the configuration files, so it needs neither the API,
+    quorum nor the guest's own node. -H selects the guests on the given nodes.
+    Exit codes: 0 healthy, 2 invalid selector or no match, 4 warnings, 5 critical,
+    11 no node reachable, 13 unparsable output.
 
-      fab snapshot.list
-      fab snapshot.list @tag-prod
-      fab snapshot.list @all,-900-999 --json
+      pvefleet snapshot.list
+      pvefleet snapshot.list @tag-prod
+      pvefleet snapshot.list @all,-900-999 --json
     """
     from pvefleet.snapshots.lists_command import list_snapshots
 
@@ -37,29 +36,30 @@ def list_(c, guests="@all"):
     changes=True,
     names=("guests", "name"),
     help={
-        "guests": "Which guests, as snapshot.list takes them: 100,200-220,web*,@tag-X,-@node-Y.",
-        "name": "A name that Proxmox VE takes, or auto for one with the time in it.",
-        "label": "A word in a name that is made up: snapshots of one series, which are pruned together.",
-        "description": "What is written to the snapshots.",
-        "ram": "Save the memory of running virtual machines too: it takes its time, and room on the storage.",
-        "only-running": "Leave out guests that do not run.",
-        "group": "Begin all at once, beyond the limits, when every one is free; tells how far apart they were taken.",
+        "guests": "Select guests, as for snapshot.list: 100,200-220,web*,@tag-X,-@node-Y.",
+        "name": "The snapshot name, or auto to generate a name with a timestamp.",
+        "label": "A label to include in a generated name. Snapshots with the same label are pruned together.",
+        "description": "A description for the snapshots.",
+        "ram": "Also save the RAM of running VMs. This takes more time and storage space.",
+        "only-running": "Skip guests that are not running.",
+        "group": "Wait until no guest is locked, start all snapshots at once, and report how far apart they were "
+        "taken. Ignores the concurrency limits.",
         "wait": _WAIT,
     },
 )
 def create(c, guests, name, label="", description="", ram=False, only_running=False, group=False, wait="600"):
-    """Take a snapshot of one guest or hundreds.
+    """Take a snapshot of one or many guests.
 
-    Side by side on their nodes. Each is a task of its own on the guest's node,
-    which a lost connection does not end, and is done when the guest's
-    configuration shows it whole. Guests that are backed up or replicated are
-    waited for. One that fails stops no other; the same command again takes up
-    those that are missing. hosts.toml says how many are worked on at a time.
-    Exit codes: 0 done, 3 refused, 20 some failed and are as they were, 21 some
-    need hands.
+    Guests are processed in parallel, within the limits set in hosts.toml. Each
+    snapshot runs as a task on the guest's node and survives a lost connection. It
+    is done when the guest's configuration shows it as complete. Waits for guests
+    that are being backed up or replicated. A failure on one guest does not stop
+    the others; repeat the command to take the missing snapshots.
+    Exit codes: 0 done, 3 refused, 20 some guests failed and are unchanged, 21
+    manual intervention required.
 
-      fab snapshot.create 100 before-upgrade --description "8.4 to 9.2"
-      fab snapshot.create @running,-@tag-nosnap auto --plan
+      pvefleet snapshot.create 100 before-upgrade --description "8.4 to 9.2"
+      pvefleet snapshot.create @running,-@tag-nosnap auto --plan
     """
     from pvefleet.snapshots import command as snapshot_create
 
@@ -79,20 +79,20 @@ def create(c, guests, name, label="", description="", ram=False, only_running=Fa
 @fleet(
     changes=True,
     names=("guests", "name"),
-    help={"guests": "Which guests, as snapshot.list takes them.", "name": "The snapshots' name.", "wait": _WAIT},
+    help={"guests": "Select guests, as for snapshot.list.", "name": "The snapshot name.", "wait": _WAIT},
 )
 def delete(c, guests, name, wait="600"):
-    """Delete a snapshot by name, of many guests.
+    """Delete a snapshot of one or many guests.
 
-    Of every guest that has it. What stands on it stays, and hangs on the one
-    before it. A deletion that has failed is taken up again, lock and all. Where a
-    replication job has to run first, it is run. Nothing is ever forced: a
-    half-made snapshot, or one that disks lack, is a finding that is accepted by
-    name.
+    Deletes the named snapshot from every selected guest that has it. Its child
+    snapshots are kept. A deletion that failed earlier is retried, and its stale
+    lock is removed. If a replication job must run first, it is run. A snapshot
+    that is incomplete or missing on a disk is deleted by force only if you accept
+    the finding with --accept.
     Exit codes: as snapshot.create.
 
-      fab snapshot.delete @all before-upgrade
-      fab snapshot.delete 100 half --accept SNT-W-0006='its maker was killed'
+      pvefleet snapshot.delete @all before-upgrade
+      pvefleet snapshot.delete 100 half --accept SNT-W-0006='its task was killed'
     """
     from pvefleet.snapshots import command as snapshots
 
@@ -105,15 +105,15 @@ def delete(c, guests, name, wait="600"):
     names=("guests",),
     also={f"keep-{rule}": rule for rule in ("hourly", "daily", "weekly", "monthly")},
     help={
-        "guests": "Which guests, as snapshot.list takes them.",
-        "keep-last": "Keep so many of the newest.",
-        "keep-hourly": "Keep the newest of so many hours.",
-        "keep-daily": "Keep the newest of so many days.",
-        "keep-weekly": "Keep the newest of so many weeks.",
-        "keep-monthly": "Keep the newest of so many months.",
-        "older-than": "Only what is older: 30d, 12h, 2w. Alone it keeps a guest's newest.",
-        "label": "Those made with this label; without it those made without any.",
-        "match": "Instead, those with such a name, whoever made them: daily*.",
+        "guests": "Select guests, as for snapshot.list.",
+        "keep-last": "Keep the last N snapshots.",
+        "keep-hourly": "Keep the newest snapshot of each of the last N hours.",
+        "keep-daily": "Keep the newest snapshot of each of the last N days.",
+        "keep-weekly": "Keep the newest snapshot of each of the last N weeks.",
+        "keep-monthly": "Keep the newest snapshot of each of the last N months.",
+        "older-than": "Delete only snapshots older than this: 30d, 12h, 2w. Without other rules, the newest is kept.",
+        "label": "Prune the snapshots with this label. Default: the generated snapshots without a label.",
+        "match": "Prune the snapshots whose name matches this pattern, regardless of their origin: daily*.",
         "wait": _WAIT,
     },
 )
@@ -130,19 +130,20 @@ def prune(
     match="",
     wait="600",
 ):
-    """Show or delete the snapshots no rule keeps.
+    """Prune snapshots by retention rules.
 
-    Shows them; with --apply, deletes them. The rules count as those of Proxmox
-    VE's backups: only periods that have a snapshot, each rule on from where the
-    one before ends. A snapshot goes only if no rule holds it and it is older than
-    --older-than. It is about snapshots named auto-... by snapshot.create, or by
-    --match; never about half-made ones, those of replication, migration and
-    backup, or one with a line in its description that begins with "keep".
-    Exit codes: 0 done or planned, 3 refused, 20 some failed and are as they were,
-    21 some need hands.
+    Lists the snapshots to delete; --apply deletes them. The rules work like those
+    for Proxmox VE backups: only periods that have a snapshot count, and each rule
+    starts where the previous one ends. A snapshot is deleted only if no rule
+    keeps it and it is older than --older-than. Only snapshots named auto-... by
+    snapshot.create, or selected with --match, are considered. Never deletes
+    incomplete snapshots, those of replication, migration and backup, or those
+    with a description line that begins with "keep".
+    Exit codes: 0 done or planned, 3 refused, 20 some guests failed and are
+    unchanged, 21 manual intervention required.
 
-      fab snapshot.prune @all --keep-daily 7 --keep-weekly 4
-      fab snapshot.prune @all --older-than 30d --match 'before-*' --apply
+      pvefleet snapshot.prune @all --keep-daily 7 --keep-weekly 4
+      pvefleet snapshot.prune @all --older-than 30d --match 'before-*' --apply
     """
     from pvefleet.snapshots import command as snapshots
     from pvefleet.snapshots.snapshot_removal import Series
@@ -158,21 +159,20 @@ def prune(
     return snapshots.prune(c.fleet, guests, series=series, numbers=numbers, older_than=older_than, wait=wait)
 
 
-@fleet(changes=True, unattended=True, names=("label",), help={"label": "Which series: its name in hosts.toml."})
+@fleet(changes=True, unattended=True, names=("label",), help={"label": "The snapshot policy's name in hosts.toml."})
 def apply(c, label):
-    """Take and prune a series of hosts.toml.
+    """Apply a snapshot policy from hosts.toml.
 
-    The next snapshot, then the old ones. Made for cron: says nothing where all is
-    well. [clusters.NAME.snapshots.LABEL] says which guests, and how many are
-    kept; that is agreed to, so nothing is asked. A guest whose snapshot fails
-    keeps its old ones, and one on a storage that is nearly full is named; the
-    others get theirs. While another change is under way it waits, ten minutes at
-    most.
-    Exit codes: 0 done, 2 there is no such series, 3 refused, 20 some failed and
-    are as they were, 21 some need hands.
+    Takes the next snapshots, then prunes the old ones. Designed for cron: asks no
+    questions and prints nothing on success. [clusters.NAME.snapshots.LABEL]
+    defines the guests and the retention. A guest whose snapshot fails keeps its
+    old snapshots. A guest on a nearly full storage is skipped and reported; the
+    others are not affected. Waits up to ten minutes for another run to finish.
+    Exit codes: 0 done, 2 no such policy, 3 refused, 20 some guests failed and are
+    unchanged, 21 manual intervention required.
 
-      fab snapshot.apply daily
-      fab snapshot.apply daily --plan
+      pvefleet snapshot.apply daily
+      pvefleet snapshot.apply daily --plan
     """
     from pvefleet.snapshots import command as snapshots
 
@@ -183,24 +183,25 @@ def apply(c, label):
     changes=True,
     names=("guest", "name"),
     help={
-        "guest": "One guest: its number or its name.",
-        "name": "The snapshot's name.",
-        "start": "Start it afterwards. With its memory in the snapshot it runs on from there anyway.",
-        "wait": "Seconds to wait at most while the guest is locked or being replicated.",
+        "guest": "The guest's VMID or name.",
+        "name": "The snapshot name.",
+        "start": "Start the guest afterwards. If the snapshot includes RAM, the VM always resumes.",
+        "wait": "Maximum seconds to wait while the guest is locked or being replicated.",
     },
 )
 def rollback(c, guest, name, start=False, wait="600"):
-    """Take a guest back to a snapshot.
+    """Roll a guest back to a snapshot.
 
-    What it has written since is lost. The plan says what goes: a guest that runs
-    is stopped hard; newer snapshots on ZFS are deleted first, once that is
-    accepted. Nothing is stopped before a real write to /etc/pve has worked. HA
-    leaves the guest alone meanwhile, and replication follows afterwards. The
-    guest's and the snapshot's name have to be typed.
-    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 needs hands.
+    All data written since the snapshot is lost. A running guest is stopped
+    without a shutdown, but only after a test write to /etc/pve has succeeded. On
+    ZFS, newer snapshots are deleted first, which requires --accept. An HA
+    resource is set to "ignored" during the rollback, and replication jobs are run
+    afterwards. To confirm, type the guest and the snapshot name.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention
+    required.
 
-      fab snapshot.rollback 100 before-upgrade --plan
-      fab snapshot.rollback web01 before-upgrade --start \\
+      pvefleet snapshot.rollback 100 before-upgrade --plan
+      pvefleet snapshot.rollback web01 before-upgrade --start \\
         --confirm 'web01 before-upgrade'
     """
     from pvefleet.snapshots import command as snapshots
@@ -208,16 +209,15 @@ def rollback(c, guest, name, start=False, wait="600"):
     return snapshots.rollback(c.fleet, guest, name, start=start, wait=wait)
 
 
-@fleet(changes=True, names=("guest",), help={"guest": "One guest: its number or its name."})
+@fleet(changes=True, names=("guest",), help={"guest": "The guest's VMID or name."})
 def unlock(c, guest):
-    """Take off a lock that a task has left.
+    """Remove a stale lock from a guest.
 
-    Once it is proven that no task works under it. Proven by the tasks that run on
-    its node, looked at once more in the moment before. A lock that says what the
-    guest is (hibernated) is never taken off.
+    Verifies that no running task holds the lock, and checks again immediately
+    before removing it. The lock of a hibernated VM is never removed.
     Exit codes: 0 done, 3 refused.
 
-      fab snapshot.unlock 100
+      pvefleet snapshot.unlock 100
     """
     from pvefleet.snapshots import command as snapshots
 
@@ -229,19 +229,19 @@ def unlock(c, guest):
     local=True,
     names=("guest", "name"),
     help={
-        "guest": "One guest: its number or its name.",
-        "name": "The snapshot's name.",
-        "diff": "Show what going back to it would change.",
+        "guest": "The guest's VMID or name.",
+        "name": "The snapshot name.",
+        "diff": "Show what a rollback to the snapshot would change.",
     },
 )
 def config(c, guest, name, diff=False):
     """Show a guest's configuration in a snapshot.
 
-    As it was when the snapshot was taken. From the guest's configuration file:
-    needs neither the API nor quorum nor the node that owns the guest.
-    Exit codes: 0, 2 there is no such guest or snapshot.
+    Reads the guest's configuration file, so it needs neither the API, quorum nor
+    the guest's own node.
+    Exit codes: 0 shown, 2 no such guest or snapshot.
 
-      fab snapshot.config 100 before-upgrade --diff
+      pvefleet snapshot.config 100 before-upgrade --diff
     """
     from pvefleet.facts.section import Section
     from pvefleet.snapshots.snapshot_config import snapshot_config
@@ -249,19 +249,19 @@ def config(c, guest, name, diff=False):
     return snapshot_config(c.fleet.facts(Section.GUEST_CONFIGS), guest, name, diff=diff)
 
 
-@fleet(reads=True, names=("guests",), help={"guests": "Which guests, as snapshot.list takes them."})
+@fleet(reads=True, names=("guests",), help={"guests": "Select guests, as for snapshot.list."})
 def orphans(c, guests="@all"):
-    """Show snapshots without a guest or a disk.
+    """List orphaned snapshots.
 
-    On a disk alone, or in a guest's configuration alone, and what removes each.
-    Left by failed deletions, by --force, by other tools, by replication jobs that
-    were deleted; or missing since a failover to an older copy. Storages whose
-    snapshots could not be read are named. Nothing is removed: another tool may
-    need what looks lost here.
-    Exit codes: 0 none, 4 there are some, or warnings, 5 critical, 11 no disks
+    Lists snapshots that exist only on a disk or only in a guest's configuration,
+    with the command that removes each. Causes are failed or forced deletions,
+    other tools, deleted replication jobs, and failovers to an older replica.
+    Storages whose snapshots could not be read are reported. Nothing is removed,
+    because another tool may still need these snapshots.
+    Exit codes: 0 none found, 4 orphans found or warnings, 5 critical, 11 no disks
     could be read.
 
-      fab snapshot.orphans
+      pvefleet snapshot.orphans
     """
     from pvefleet.snapshots.lists_command import list_orphans
 

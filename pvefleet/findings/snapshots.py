@@ -6,269 +6,289 @@ from pvefleet.findings.kind import Kind
 
 TEMPLATES_LEFT_OUT = Kind(
     "SNT-I-0001",
-    "templates are left out",
-    "A template takes no snapshots: its disks do not change any more.",
-    "-ID in the selector keeps them from being mentioned. Which they are: fab guest.list --guests {guests}",
+    "templates are skipped",
+    "Snapshots cannot be taken of a template, because its disks no longer change.",
+    "To hide this notice, exclude the templates with -VMID in the selector. List them: "
+    "`pvefleet guest.list --guests {guests}`",
 )
 
 GUESTS_WAITED_FOR = Kind(
     "SNT-I-0002",
-    "guests are waited for",
-    "A task that runs has locked them. Their turn comes when that has ended; meanwhile the others go on.",
-    "--wait says for how long at most. What locks them: fab guest.list --guests {guests}",
+    "guests are locked by a running task",
+    "Each of these guests is processed when its task has finished. The other guests are not delayed.",
+    "Use --wait to set the timeout. Show the locks: `pvefleet guest.list --guests {guests}`",
 )
 
 GUESTS_LOCKED = Kind(
     "SNT-W-0003",
-    "guests are locked, and nothing works on them",
-    "A task locked them and is gone. Nothing can be done to them before that is undone: they fail, and no other.",
-    "One that is hibernated (suspended) goes on with qm start. The others, one by one: fab snapshot.unlock {guest}",
+    "guests have a stale lock",
+    "The task that locked these guests is no longer running. The operation fails for them until the lock is "
+    "removed. Other guests are not affected.",
+    "Resume a hibernated VM (lock: suspended) with qm start. Unlock each of the other guests: "
+    "`pvefleet snapshot.unlock {guest}`",
 )
 
 NODES_NOT_CHANGEABLE = Kind(
     "SNT-W-0004",
-    "guests of nodes that cannot be changed",
-    "Their node was not read, or its /etc/pve takes no writes. Unless that changes soon, they fail, and no other.",
-    "Leave the guests out, by -@node-NAME in the selector, or look at their nodes: fab cluster.status",
+    "guests are on an unreadable or read-only node",
+    "The node could not be read, or its /etc/pve is read-only. Unless the node recovers soon, the operation fails "
+    "for its guests. Other guests are not affected.",
+    "Exclude the guests with -@node-NAME in the selector, or check their nodes: `pvefleet cluster.status`",
 )
 
 SNAPSHOT_NEEDS_FORCE = Kind(
     "SNT-W-0006",
-    "a snapshot is half made: deleting it takes force",
-    "Its disks may have it, some of them, or none. Proxmox VE deletes it with --force 1 alone, and then does not "
-    "look whether they still have it.",
-    "Accept it for {subject}. What has stayed on the disks afterwards: fab snapshot.orphans",
+    "incomplete snapshot can only be deleted by force",
+    "The snapshot may exist on all, some or none of the guest's disks. Proxmox VE deletes it only with --force 1, "
+    "and then does not check whether it remains on the disks.",
+    "To force the deletion, add --accept SNT-W-0006:{subject}='why'. Afterwards, check for leftovers on the disks: "
+    "`pvefleet snapshot.orphans`",
     acceptable=True,
 )
 
 DISKS_LACK_SNAPSHOT = Kind(
     "SNT-W-0007",
-    "disks lack a snapshot that the configuration has",
-    "As after a failover to a copy that is older than the snapshot. A plain deletion fails at these disks and "
-    "leaves a lock; with --force 1 it goes.",
-    "Accept it for {subject}. What its disks have, and lack: fab snapshot.orphans",
+    "snapshot is in the guest's configuration but missing on a disk",
+    "This happens after a failover to a replica that is older than the snapshot. A normal deletion fails on these "
+    "disks and leaves the guest locked; a deletion with --force 1 succeeds.",
+    "To force the deletion, add --accept SNT-W-0007:{subject}='why'. Compare the disks with the configuration: "
+    "`pvefleet snapshot.orphans`",
     acceptable=True,
 )
 
 REPLICATION_RUNS_FIRST = Kind(
     "SNT-I-0008",
-    "replication runs first",
-    "After a rollback a replication job lacks its own snapshot, and needs one of the guest's to go on from. "
-    "Proxmox VE deletes none before the job has run.",
-    "Nothing has to be done: it is run first. How its last run went: fab replication.log --job {subject}",
+    "replication runs before snapshots are deleted",
+    "After a rollback, a replication job has lost its own snapshot and needs a guest snapshot as its base. Proxmox VE "
+    "refuses to delete snapshots until the job has run.",
+    "Nothing needs to be done; the job is run automatically. Show the log of its last run: "
+    "`pvefleet replication.log --job {subject}`",
 )
 
 REPLICATION_CANNOT_RUN_FIRST = Kind(
     "SNT-W-0009",
-    "a replication job would have to run first, and does not",
-    "It lacks its own snapshot, so Proxmox VE deletes none of the guest's.",
-    "Mend the job: fab replication.status. Or delete it: fab replication.delete {subject}",
+    "replication job blocks the deletion of snapshots",
+    "The job has lost its own snapshot, so Proxmox VE refuses to delete the guest's snapshots until the job has "
+    "run. The job cannot run at present.",
+    "Find out why the job cannot run, and fix the cause: `pvefleet replication.status`. Or delete the job: "
+    "`pvefleet replication.delete {subject}`",
 )
 
 LOCK_NOT_LEFT_BY_TASK = Kind(
     "SNT-E-0010",
-    "the lock is not one that a task has left",
-    "It says what the guest is: hibernated. Without it Proxmox VE would start it as if nothing were.",
-    "A hibernated machine goes on by being started. On {node}: qm start {subject}",
+    "lock is not a stale task lock",
+    "This lock records a state of the guest, such as hibernation. Without the lock, Proxmox VE would start the "
+    "guest as if it had been shut down.",
+    "To resume a hibernated VM, start it on {node}: `qm start {subject}`",
 )
 
 GUEST_IN_WORK = Kind(
     "SNT-E-0011",
-    "somebody works on the guest",
-    "Its lock is in use: without it, two tasks would change the same disks.",
-    "Wait until the task has ended, or stop it. On {node}: pvenode task list --source active --vmid {subject}",
+    "guest's lock is held by a running task",
+    "Without the lock, two tasks could modify the same disks at the same time.",
+    "Wait until the task has finished, or stop it. List the tasks on {node}: "
+    "`pvenode task list --source active --vmid {subject}`",
 )
 
 LOCK_USE_UNKNOWN = Kind(
     "SNT-E-0012",
-    "nobody knows whether the lock is in use",
-    "The tasks of a node that may hold it were not read.",
-    "Make the node readable, or prove that it is off: fab node.evidence {node}",
+    "unknown whether a task holds the guest's lock",
+    "The task list of a node that may hold the lock could not be read.",
+    "Restore access to the node, or confirm that it is down: `pvefleet node.evidence {node}`",
 )
 
 ROLLBACK_BROKE_OFF = Kind(
     "SNT-W-0013",
-    "a rollback was broken off",
-    "Some of the guest's disks may be as they were in the snapshot, others as they were before: together they are "
-    "of no moment.",
-    "Accept it, and go back to the snapshot again before {subject} is started. Which there are: fab snapshot.list "
-    "--guests {subject}",
+    "snapshot rollback was interrupted",
+    "Some of the guest's disks may have been rolled back and others not, so the disks may be inconsistent with each "
+    "other.",
+    "Add --accept SNT-W-0013='why' to remove the lock, and repeat the rollback before you start guest {subject}. "
+    "List its snapshots: `pvefleet snapshot.list --guests {subject}`",
     acceptable=True,
 )
 
 GUEST_NOT_LOCKED = Kind(
     "SNT-I-0014",
-    "the guest is not locked",
-    "There is nothing to take off.",
-    "Nothing has to be done: fab guest.list --guests {subject}",
+    "guest is not locked",
+    "There is no lock to remove.",
+    "Nothing needs to be done. Show the guest: `pvefleet guest.list --guests {subject}`",
 )
 
 GUEST_STOPPED_HARD = Kind(
     "SNT-I-0015",
-    "the guest is stopped hard",
-    "Going back to a snapshot ends a guest that runs as if its power were cut. With the memory saved in the "
-    "snapshot it runs on from there; else it stays off, unless --start is given or HA wants it started.",
-    "Where that matters to it, shut it down first. On {node}: {program} shutdown {subject}",
+    "rollback stops the guest without a shutdown",
+    "A rollback stops a running guest as if its power were cut. If the snapshot includes RAM, the guest resumes from "
+    "that state. Otherwise it stays stopped, unless --start is given or HA starts it.",
+    "If the guest needs a clean shutdown, shut it down first on {node}: `{program} shutdown {subject}`",
 )
 
 NEWER_SNAPSHOTS_GO = Kind(
     "SNT-W-0016",
-    "newer snapshots are in the way, and go",
-    "ZFS, and chains of volumes, go back to the newest snapshot of a disk alone. Those taken since are deleted "
-    "first, and are lost.",
-    "Accept it for {subject}; or go back to the newest one: fab snapshot.rollback {subject} {snapshot}",
+    "rollback deletes newer snapshots",
+    "ZFS and snapshot volume chains can only roll back to the most recent snapshot of a disk. Newer snapshots are "
+    "deleted first and cannot be recovered.",
+    "To delete them, add --accept SNT-W-0016:{subject}='why'. Or roll back to the most recent snapshot: "
+    "`pvefleet snapshot.rollback {subject} {snapshot}`",
     acceptable=True,
 )
 
 FOREIGN_SNAPSHOTS_IN_WAY = Kind(
     "SNT-E-0017",
-    "snapshots of somebody else are in the way",
-    "Disks have newer snapshots that the guest's configuration does not know: of another tool, or left behind. ZFS "
-    "goes back to the newest alone.",
-    "The commands that delete them are in: fab snapshot.orphans --guests {subject}",
+    "unmanaged ZFS snapshots block the rollback",
+    "The disks have newer snapshots that are not in the guest's configuration: another tool created them, or they "
+    "were left behind. ZFS can only roll back to the most recent snapshot.",
+    "List these snapshots with the commands that delete them: `pvefleet snapshot.orphans --guests {subject}`",
 )
 
 NO_WAY_BACK = Kind(
     "SNT-E-0018",
-    "the guest cannot go back to this snapshot",
-    "It is half made, or a disk lacks it.",
-    "Take another one: fab snapshot.list --guests {subject}",
+    "cannot roll back to this snapshot",
+    "The snapshot is incomplete, or is missing on one of the guest's disks.",
+    "Choose another snapshot: `pvefleet snapshot.list --guests {subject}`",
 )
 
 COPIES_GO_BACK = Kind(
     "SNT-I-0019",
-    "the copies on other nodes go back as well",
-    "The snapshots of replication that are newer go. Its job is run afterwards, and makes the copies what the "
-    "guest then is.",
-    "Nothing has to be done: fab replication.status",
+    "replicas are rolled back too",
+    "Newer replication snapshots are deleted. The replication job is run after the rollback and brings the replica "
+    "to the same state as the guest.",
+    "Nothing needs to be done. Check the replicas afterwards: `pvefleet replication.status`",
 )
 
 REPLICATION_DOES_NOT_FOLLOW = Kind(
     "SNT-W-0020",
-    "replication does not follow",
-    "Its job does not run, so the copies on other nodes stay as they were before the rollback, and the next run "
-    "may find nothing to go on from.",
-    "Mend the job afterwards. What it lacks: fab replication.status",
+    "replica is not updated after the rollback",
+    "The replication job cannot run, so the replica keeps the state from before the rollback, and the next run may "
+    "find no common base snapshot.",
+    "Repair the job after the rollback. Find out why it cannot run: `pvefleet replication.status`",
 )
 
 STORAGE_NEARLY_FULL = Kind(
     "SNT-W-0021",
-    "a storage is nearly full",
-    "Snapshots keep what is overwritten from now on. A pool without room stops every guest on it.",
-    "Accept it for {subject}, or make room. What no rule keeps: fab snapshot.prune @all --keep-last 7",
+    "storage is nearly full",
+    "A snapshot retains all data that is overwritten later. A full pool stops every guest on it.",
+    "Add --accept SNT-W-0021:{subject}='why', or free up space. List old snapshots that could be deleted: "
+    "`pvefleet snapshot.prune @all --keep-last 7`",
     acceptable=True,
 )
 
 ROLLBACK_ONLY_STOPS_GUEST = Kind(
     "SNT-E-0022",
-    "a rollback would stop the guest, and nothing more",
-    "Proxmox VE stops it first, and finds out only then that it cannot write its configuration.",
-    "See to quorum on the guest's node first: fab cluster.status",
+    "rollback would stop the guest and then fail",
+    "Proxmox VE stops the guest first, and only then finds that it cannot write the guest's configuration.",
+    "Restore quorum on the guest's node first. Check the cluster: `pvefleet cluster.status`",
 )
 
 MEMORY_STOPS_REPLICATION = Kind(
     "SNT-W-0023",
-    "the saved memory would stop the guest's replication",
-    "The memory of a machine is a volume of its own, which replication has to copy as well. It would be on a "
-    "storage that has no replication, and from then on the guest's jobs would fail.",
-    "Accept it, leave --ram out, or have it saved on ZFS. On {node}: qm set {subject} --vmstatestorage {storage}",
+    "saving RAM would break the VM's replication",
+    "The saved RAM is a separate volume that must be replicated too. It would be placed on a storage that does not "
+    "support replication, so all later runs of the VM's replication jobs would fail.",
+    "Add --accept SNT-W-0023:{subject}='why', omit --ram, or select a ZFS storage for the RAM on {node}: "
+    "`qm set {subject} --vmstatestorage {storage}`",
     acceptable=True,
 )
 
 MACHINES_STAND_STILL = Kind(
     "SNT-I-0024",
-    "machines stand still while their snapshots are deleted",
-    "Their disks are qcow2 files, which keep snapshots inside: QEMU lets a machine wait until one is gone, which "
-    "takes longer the more was written since.",
-    "Do it when nobody needs them, or leave them out: -ID in the selector. Which they are: fab guest.list --guests "
-    "{guests}",
+    "VMs pause while their snapshots are deleted",
+    "These VMs have qcow2 disks with internal snapshots. QEMU blocks a VM until the snapshot is deleted. The more "
+    "data was written since the snapshot, the longer this takes.",
+    "Delete the snapshots when the VMs are not in use, or exclude them with -VMID in the selector. List them: "
+    "`pvefleet guest.list --guests {guests}`",
 )
 
 STORAGE_ROOM_UNKNOWN = Kind(
     "SNT-W-0025",
-    "nobody knows how full a storage is",
-    "pvesm status gave no answer on a node, or found the storage inactive: one that does not answer holds up the "
-    "others. A snapshot there may be the one that fills it.",
-    "Accept it for {subject}, or see what the storages say. On {node}: pvesm status",
+    "free space of a storage is unknown",
+    "On one node, pvesm status did not respond or reported the storage as inactive. A single unresponsive storage "
+    "blocks the report for all of them. A new snapshot could fill the storage.",
+    "Add --accept SNT-W-0025:{subject}='why', or check the storages on {node}: `pvesm status`",
     acceptable=True,
 )
 
 SNAPSHOT_NAME_TAKEN = Kind(
     "SNT-W-0026",
-    "guests have a snapshot of that name already",
-    "It is of the time that is shown, and stays as it is: these guests take no new one.",
-    "Accept it for {subject} where these are meant, as after a command that did not take all. Or have a name made "
-    "up: fab snapshot.create {guests} auto",
+    "snapshot name is already in use",
+    "These guests keep their existing snapshot, taken at the time shown, and get no new one.",
+    "To keep the existing snapshots, for example when you repeat a partly failed command, add --accept "
+    "SNT-W-0026:{subject}='why'. Otherwise choose another name, or have one generated: "
+    "`pvefleet snapshot.create {guests} auto`",
     acceptable=True,
 )
 
 SNAPSHOTS_UNKNOWN = Kind(
     "SNT-W-0027",
-    "the snapshots of guests are not known",
-    "Their configurations were not read, or not understood. None of their snapshots goes, whatever the rules say.",
-    "Proxmox VE's own qm and pct delsnapshot work all the same. What is wrong with each: fab guest.list --guests "
-    "{guests}",
+    "snapshots of some guests are unknown",
+    "The configurations of these guests could not be read or parsed. None of their snapshots is deleted, regardless "
+    "of the retention rules.",
+    "You can still use qm delsnapshot or pct delsnapshot. Show the problem with each guest: "
+    "`pvefleet guest.list --guests {guests}`",
 )
 
 ROLLBACK_OBSTACLES_UNKNOWN = Kind(
     "SNT-E-0028",
-    "nobody knows what is in the way of a rollback",
-    "The snapshots on the guest's disks were not read. ZFS goes back to the newest one alone, and others may have "
-    "been taken since.",
-    "Look at the pools first. On {node}: zpool status",
+    "unknown whether newer snapshots block the rollback",
+    "The snapshots on the guest's disks could not be read. ZFS can only roll back to the most recent snapshot, and "
+    "newer ones may exist.",
+    "Check the ZFS pools on {node}: `zpool status`",
 )
 
 HA_START_UNKNOWN = Kind(
     "SNT-E-0029",
-    "nobody knows whether HA would start the guest",
-    "HA starts a guest of its own that a rollback has stopped, in the middle of it. So it is told to ignore the "
-    "guest before; which guests it has was not read on any node.",
-    "Look at HA first: fab ha.status",
+    "unknown whether the guest is an HA resource",
+    "HA would start an HA resource in the middle of a rollback, so the resource is set to 'ignored' beforehand. The "
+    "list of HA resources could not be read on any node.",
+    "Check the HA status: `pvefleet ha.status`",
 )
 
 GUESTS_WITHOUT_DISKS = Kind(
     "SNT-W-0030",
-    "the disks of guests are not on their nodes",
-    "What other nodes have is the last of their data, and their snapshots are there: none of these is deleted.",
-    "The command that runs each from its copy is in: fab replication.status",
+    "guests are skipped because their disks are missing",
+    "The disks are missing on the guests' own nodes. The replicas on other nodes are the last copy of their data "
+    "and snapshots, so none of these snapshots is deleted.",
+    "Show the command that starts each guest from its replica: `pvefleet replication.status`",
 )
 
 GUEST_WITHOUT_DISKS = Kind(
     "SNT-E-0031",
-    "the guest's disks are not on its node",
-    "There is nothing there that could go back. Copies on other nodes may be the last of its data.",
-    "The command that runs it from its copy, where there is one, is in: fab replication.status --guests {subject}",
+    "guest's disks are missing on its node",
+    "There are no disks to roll back. Replicas on other nodes may be the last copy of the guest's data.",
+    "Show the command that starts the guest from a replica, if one exists: "
+    "`pvefleet replication.status --guests {subject}`",
 )
 
 NO_SNAPSHOT_POSSIBLE = Kind(
     "SNT-W-0032",
-    "no snapshot can be taken of guests",
-    "Proxmox VE takes one of all disks or of none. One of theirs is a folder or device of the node, or on a "
-    "storage that makes no snapshots; or a device keeps the memory from being saved. They fail, and no other.",
-    "Leave them out (-ID in the selector), or move the disk that is named to ZFS, LVM-thin, Ceph or a qcow2 file; "
-    "for memory, leave --ram out. Which they are: fab guest.list --guests {guests}",
+    "guests do not support snapshots",
+    "Proxmox VE takes a snapshot only if all disks support it. These guests have a bind mount, a host device, a disk "
+    "on a storage without snapshot support, or a device that prevents saving RAM. Other guests are not affected.",
+    "Exclude the guests with -VMID in the selector, or move the listed disk to ZFS, LVM-thin, Ceph or a qcow2 file. "
+    "If RAM cannot be saved, omit --ram. List the guests: `pvefleet guest.list --guests {guests}`",
 )
 
 SNAPSHOT_NAME_TAKEN_ON_DISK = Kind(
     "SNT-W-0033",
-    "disks have a snapshot of that name already",
-    "No configuration names it: it was left behind, or is another tool's. Proxmox VE fails at these guests, and no "
-    "other.",
-    "Take another name; auto makes one up. Or delete it, by the command in: fab snapshot.orphans --guests {guests}",
+    "snapshot name is already in use on a disk",
+    "The existing snapshot is not in the guest's configuration: it was left behind, or another tool created it. The "
+    "new snapshot fails for these guests. Other guests are not affected.",
+    "Choose another name, or use auto to generate one. Or show the command that deletes the existing snapshot: "
+    "`pvefleet snapshot.orphans --guests {guests}`",
 )
 
 GUEST_INCOMPLETE = Kind(
     "SNT-W-0034",
-    "the guest is not whole",
-    "The task that made or removed it was killed. Disks may be missing, or hold a part of what they were to hold, "
-    "and without the lock Proxmox VE starts it all the same.",
-    "Then remove the guest, and make it anew. On {node}: {program} destroy {subject}",
+    "guest is incomplete",
+    "The task that was creating or destroying the guest was killed. Disks may be missing or only partly written. "
+    "Without the lock, Proxmox VE would start the guest anyway.",
+    "The guest must be created again. After unlocking, destroy it on {node}: `{program} destroy {subject}`",
 )
 
 GUESTS_LEFT_OUT_RUN_STATE = Kind(
     "SNT-I-0005",
-    "guests are left out, because it is not known whether they run",
-    "--only-running takes those that are seen running.",
-    "Select them by number without --only-running, or make their nodes readable: fab cluster.nodes",
+    "guests with unknown status are skipped",
+    "--only-running selects only guests that are known to be running.",
+    "Select the guests by VMID without --only-running, or restore access to their nodes. Check the nodes: "
+    "`pvefleet cluster.nodes`",
 )
 """Every kind of finding about changes of snapshots."""

@@ -8,6 +8,7 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -52,7 +53,7 @@ class ApplySnapshots(Procedure[Premise]):
     reads: ClassVar[frozenset[Section]] = CreateSnapshots.reads | PruneSnapshots.reads
     stops_all: ClassVar[bool] = False
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = "fab guest.list"
+    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
     single: ClassVar[frozenset[str]] = frozenset(
         {
             STORAGE_NEARLY_FULL,
@@ -72,12 +73,12 @@ class ApplySnapshots(Procedure[Premise]):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"take the next {self.repeated_as} snapshots, and prune the old ones"
+        return f"take the next {self.repeated_as} snapshots and prune the old ones"
 
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab snapshot.list"
+        return f"{PROGRAM} snapshot.list"
 
     @property
     def repeated_as(self) -> str:
@@ -94,8 +95,12 @@ class ApplySnapshots(Procedure[Premise]):
         never = self.create.impossible(facts, (*meant.guests, *meant.unclear))
         memory = saved_memory(facts, meant.guests) if self.create.ram else {}
         held = without_room(facts, meant.guests, percent=self.create.full, accepted=self.accepted, memory=memory)
-        held |= {guest.vmid: f"none would ever go: {why}" for guest in meant.guests if (why := not_known(guest))}
-        held = {**held, **{guest.vmid: "nobody says whether it runs" for guest in meant.unclear}}
+        held |= {
+            guest.vmid: f"old snapshots could not be pruned: {why}"
+            for guest in meant.guests
+            if (why := not_known(guest))
+        }
+        held |= {guest.vmid: f"it is unknown whether guest {guest.vmid} is running" for guest in meant.unclear}
         if self.create.ram:
             held |= spoiling(facts, meant.guests, accepted=self.accepted)
         # They keep their old ones, and no night fails for them.

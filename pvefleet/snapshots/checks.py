@@ -145,12 +145,12 @@ def snapshot_findings(guest: Guest, listed: GuestSnapshots) -> Iterator[Finding]
     """Yield what is wrong with the tree of one guest's snapshots, and what a backup left there."""
     for one in listed.snapshots or ():
         if one.origin is SnapshotOrigin.BACKUP and not one.snapstate and guest.at_work is False:
-            message = f"a backup left the snapshot {one.name} on container {guest.vmid}"
+            message = f"a backup left snapshot {one.name} behind on CT {guest.vmid}"
             yield BACKUP_SNAPSHOT_LEFT.finding(str(guest.vmid), message)
     broken = list(_broken(guest.conf, listed)) if guest.conf else []
     if broken:
         yield SNAPSHOT_TREE_BROKEN.finding(
-            str(guest.vmid), f"the tree of snapshots of guest {guest.vmid} is broken", broken
+            str(guest.vmid), f"the snapshot tree of guest {guest.vmid} has invalid parent references", broken
         )
 
 
@@ -171,11 +171,11 @@ def _broken(conf: GuestConf, listed: GuestSnapshots) -> Iterator[str]:
     placed = {one.name: one.parent for one in listed.snapshots or ()}
     for one in conf.snapshots:
         if one.parent is not None and placed[one.name] is None:
-            why = "which stands on it in turn" if one.parent in names else "which does not exist"
-            yield f"{one.name} stands on {one.parent}, {why}"
+            why = "which forms a cycle" if one.parent in names else "which does not exist"
+            yield f"snapshot {one.name} has the parent {one.parent}, {why}"
     parent = conf.get("parent")
     if parent is not None and parent not in names:
-        yield f"the guest stands on {parent}, which does not exist"
+        yield f"the current state has the parent {parent}, which does not exist"
 
 
 def _current_parent(conf: GuestConf) -> str | None:

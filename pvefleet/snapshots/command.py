@@ -57,15 +57,15 @@ def prune(
     shared = _of_many(fleet, guests, wait)
     if series.label and series.match:
         raise UsageError(
-            "--label and --match exclude each other: a snapshot goes by its label, or by its name",
-            hint=f"--match 'auto-{series.label}-*' narrows it further",
+            "--label and --match cannot be used together",
+            hint=f"to select by label and name, put the label in the pattern: --match 'auto-{series.label}-*'",
         )
     keep = Keep(
         older_than=age(older_than) if older_than else None,
         **{name: whole(text, name) for name, text in numbers.items() if text},
     )
     if not keep.by_number and keep.older_than is None:
-        raise UsageError("there is no rule, so nothing would go", hint="for example: --keep-daily 7 --keep-weekly 4")
+        raise UsageError("no retention rule was given", hint="for example: --keep-daily 7 --keep-weekly 4")
     return PruneSnapshots(series=series, keep=keep, now=int(fleet.environment.clock()), **shared)
 
 
@@ -75,8 +75,8 @@ def apply(fleet: Fleet, label: str) -> ApplySnapshots:
     if policy is None:
         known = ", ".join(one.label for one in fleet.policy.snapshots) or "none"
         raise UsageError(
-            f"hosts.toml has no snapshots {label!r} for {fleet.cluster}",
-            hint=f"[clusters.{fleet.cluster}.snapshots.{label}] makes them; there are: {known}",
+            f"hosts.toml has no snapshot policy {label!r} for cluster {fleet.cluster}",
+            hint=f"define it in [clusters.{fleet.cluster}.snapshots.{label}]; existing policies: {known}",
         )
     name, running = _name(fleet, AUTO, label), policy.only_running
     options = {"description": policy.description, "ram": policy.ram, "only_running": running}
@@ -102,7 +102,7 @@ def unlock(fleet: Fleet, guest: str) -> UnlockGuest:
 def _require_one(fleet: Fleet, guest: str) -> None:
     parse(guest)
     if fleet.named:
-        raise UsageError("-H means nothing here: the guest is where it is")
+        raise UsageError("-H cannot be used with this command: the guest's node is determined automatically")
 
 
 def _name(fleet: Fleet, name: str, label: str) -> str:
@@ -110,7 +110,9 @@ def _name(fleet: Fleet, name: str, label: str) -> str:
     if name == AUTO:
         name = made_up(fleet.environment.timestamp(), label)
     elif label:
-        raise UsageError(f"--label is for names that are made up, and {name!r} is not", hint=f"{AUTO} makes one up")
+        raise UsageError(
+            f"--label applies only to generated snapshot names, not to {name!r}", hint=f"use {AUTO} as the name"
+        )
     check_name(name)
     return name
 
@@ -130,7 +132,7 @@ def _of_many(fleet: Fleet, guests: str, wait: str) -> dict[str, Any]:
 def seconds(text: str) -> float:
     """Return the seconds to wait that an operator typed."""
     if not text.isdecimal() or float(text) > _LONGEST_WAIT:
-        raise UsageError(f"--wait takes seconds, a week of them at most, not {text!r}")
+        raise UsageError(f"--wait must be a number of seconds, at most one week, not {text!r}")
     return float(text)
 
 
@@ -138,12 +140,12 @@ def age(text: str) -> float:
     """Return the seconds that an age like ``30d``, ``12h`` or ``2w`` means; a plain number is of days."""
     match = _AGE.fullmatch(text)
     if match is None:
-        raise UsageError(f"{text!r} is no age", hint="for example 30d, 12h, 2w")
+        raise UsageError(f"{text!r} is not a valid age", hint="for example: 30d, 12h or 2w")
     return int(match[1]) * _UNITS[match[2] or "d"]
 
 
 def whole(text: str, name: str) -> int:
     """Return the number that was typed for the rule *name*."""
     if not text.isdecimal():
-        raise UsageError(f"--keep-{name} takes a number, not {text!r}")
+        raise UsageError(f"--keep-{name} must be a number, not {text!r}")
     return int(text)

@@ -10,6 +10,7 @@ from typing import ClassVar
 from pvefleet.cluster import detached_tasks as detached
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.words import named
 from pvefleet.engine.detached import queue_ended
 from pvefleet.engine.procedure import Lane, Procedure, Step
@@ -67,7 +68,7 @@ class CreateSnapshots(Procedure[Premise]):
     )
     stops_all: ClassVar[bool] = False
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = "fab guest.list"
+    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
 
     guests: str
     snapshot: str
@@ -98,8 +99,9 @@ class CreateSnapshots(Procedure[Premise]):
         meant, subject = self.meant(facts), facts.cluster or "cluster"
         yield from snapshot_guests.findings(facts, meant)
         never, taken = self.impossible(facts, meant.guests), self._taken(facts, meant.guests)
-        yield from about(NO_SNAPSHOT_POSSIBLE, subject, "no snapshot can be taken of", never)
-        yield from about(SNAPSHOT_NAME_TAKEN_ON_DISK, subject, "the name is taken on the disks of", taken)
+        yield from about(NO_SNAPSHOT_POSSIBLE, subject, "cannot take a snapshot of these guests:", never)
+        message = f"a snapshot named {self.snapshot} already exists on the disks of these guests:"
+        yield from about(SNAPSHOT_NAME_TAKEN_ON_DISK, subject, message, taken)
         memory = saved_memory(facts, meant.guests) if self.ram else {}
         yield from full_storages(facts, meant.guests, percent=self.full, memory=memory)
         if label_of(self.snapshot) is None:
@@ -119,7 +121,8 @@ class CreateSnapshots(Procedure[Premise]):
         """Return the guests, and the name where ours has been taken in the same second."""
         guests = self.meant(facts).guests
         if not guests:
-            raise Refused("none of these guests can have a snapshot taken", hint="fab guest.list")
+            hint = f"list the guests: {PROGRAM} guest.list"
+            raise Refused("cannot take a snapshot of any of the selected guests", hint=hint)
         return self.premise_of(facts, guests)
 
     def premise_of(self, facts: ClusterFacts, guests: Sequence[Guest]) -> Premise:

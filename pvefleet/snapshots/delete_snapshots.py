@@ -13,7 +13,8 @@ from pvefleet.cluster.status import GuestState
 from pvefleet.cluster.verdict import Check
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import count, named
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.words import count, listed, named
 from pvefleet.engine.detached import queue_ended
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -115,7 +116,7 @@ class _Deletion(Procedure[Premise]):
     )
     stops_all: ClassVar[bool] = False
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = "fab guest.list"
+    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
 
     guests: str
     on: tuple[str, ...] = ()
@@ -126,19 +127,34 @@ class _Deletion(Procedure[Premise]):
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab snapshot.list"
+        return f"{PROGRAM} snapshot.list"
 
     def names(self, facts: ClusterFacts, guest: Guest) -> Sequence[str]:
         """Return what is to go of a guest, in that order."""
         raise NotImplementedError
 
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return the guests that lose snapshots, and the VMs that may pause during the deletion."""
+        losing = [going for going in premise.going if going.names]
+        if not losing:
+            return ()
+        snapshots = count(sum(len(going.names) for going in losing), "snapshot")
+        vmids = {going.place.vmid for going in losing}
+        guests = (guest for guest, _ in self._chosen(facts).going if guest.vmid in vmids)
+        pausing = [guest.vmid for guest in guests if snapshot_removal.may_pause(facts, guest)]
+        return (
+            f"{snapshots} will be deleted permanently, of {listed([going.place.shown for going in losing])}",
+            f"VMs that may pause during the deletion: {listed(pausing)}" if pausing else "no guest is stopped",
+        )
+
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what is to be known of the guests and their snapshots."""
         chosen, subject = self._chosen(facts), facts.cluster or "cluster"
         unknown = {guest.vmid: why for guest in chosen.meant.guests if (why := snapshot_guests.not_known(guest))}
-        yield from about(SNAPSHOTS_UNKNOWN, subject, "nobody knows what snapshots they have:", unknown)
-        spared = {one.vmid: f"{one.node} does not have {', '.join(one.missing)}" for one in chosen.spared}
-        yield from about(GUESTS_WITHOUT_DISKS, subject, "they keep their snapshots:", spared)
+        yield from about(SNAPSHOTS_UNKNOWN, subject, "the snapshots of these guests could not be read:", unknown)
+        spared = {one.vmid: f"missing on {one.node}: {', '.join(one.missing)}" for one in chosen.spared}
+        message = "no snapshots are deleted from these guests, because their disks are missing:"
+        yield from about(GUESTS_WITHOUT_DISKS, subject, message, spared)
         losing = tuple(guest for guest, _ in chosen.going)
         yield from snapshot_guests.findings(facts, replace(chosen.meant, guests=losing, templates=()))
         yield from snapshot_removal.removal_findings(facts, chosen.going)
@@ -198,7 +214,8 @@ class DeleteSnapshots(_Deletion):
         """Return the guests that have it."""
         premise = _Deletion.premise(self, facts)
         if not premise.going:
-            raise Refused(f"none of these guests has a snapshot {self.snapshot}", hint="fab snapshot.list")
+            hint = f"list the snapshots: {PROGRAM} snapshot.list"
+            raise Refused(f"none of the selected guests has a snapshot named {self.snapshot}", hint=hint)
         return premise
 
 
@@ -222,17 +239,17 @@ class PruneSnapshots(_Deletion):
 
     def summary_of(self, premise: Premise) -> str:
         """Return the same with what the plan knows."""
-        return f"delete {count(sum(len(one.names) for one in premise.going), 'snapshot')} that no rule keeps"
+        return f"delete {count(sum(len(one.names) for one in premise.going), 'snapshot')} that no retention rule keeps"
 
     @property
     def summary(self) -> str:
         """What it does."""
-        return "delete the snapshots that no rule keeps"
+        return "delete the snapshots that no retention rule keeps"
 
     @property
     def idle(self) -> str:
         """Why nothing has to be done, where there is no step."""
-        return "every snapshot is kept by a rule"
+        return "the retention rules keep all snapshots"
 
     def names(self, facts: ClusterFacts, guest: Guest) -> Sequence[str]:
         """Return what no rule keeps."""
@@ -301,7 +318,7 @@ def delete(
     gate, free = _before(place, force=force)
     return Step(
         id=f"delete/{vmid}/{name}",
-        title=f"delete snapshot {name} of {place.shown}{' by force' if force else ''}",
+        title=f"{'force-delete' if force else 'delete'} snapshot {name} of {place.shown}",
         reads=READS,
         # Locks and tasks are looked at once more on the node, and the task begins only when its turn comes.
         recent=True,
@@ -323,4 +340,4 @@ def _before(place: PlacedGuest, *, force: bool) -> tuple[tuple[Check, ...], Comm
         partial(guest_marks.free, node=place.node, vmid=place.vmid, but=locks),
         partial(detached.idle, node=place.node, task=place.task),
     )
-    return gate, unlock(place, locks, only_if="if a deletion that was killed has left its lock")
+    return gate, unlock(place, locks, only_if="only if an interrupted deletion left a stale lock")

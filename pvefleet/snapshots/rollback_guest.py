@@ -20,6 +20,8 @@ from pvefleet.cluster.status import GuestState
 from pvefleet.cluster.verdict import MET, Verdict, lost, unmet
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.words import listed
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED, Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -45,6 +47,7 @@ from pvefleet.guests.snapshot_disks import REPLICATION, datasets, jobs_of, lacki
 from pvefleet.ha import ha_commands, ha_orders
 from pvefleet.ha.ha_commands import GivenUp
 from pvefleet.snapshots import snapshot_guests, volume_orphans
+from pvefleet.snapshots.checks import taken_at
 from pvefleet.snapshots.delete_snapshots import Going, JobToRun, deletions, going_of, job_to_run, replicate
 from pvefleet.snapshots.snapshot_removal import removal_findings, stuck_job
 
@@ -54,7 +57,7 @@ _PROBE_SECONDS = 15.0
 # By a process of its own, which lives on if this one is killed: nobody else would ever remove the file.
 _PROBE = f"""\
 timeout 10 sh -c 'touch "$1" && rm "$1"' probe "/etc/pve/local/pvefleet-$1" && exit 0
-echo "/etc/pve takes no writes: the guest would be stopped, and nothing more"
+echo "/etc/pve is not writable: the rollback would stop the guest and then fail"
 exit {REFUSED}
 """
 
@@ -97,7 +100,7 @@ class RollbackGuest(Procedure[Premise]):
         {Section.GUEST_CONFIGS, Section.GUESTS, Section.HA, Section.REPLICATION, Section.ZFS, Section.VOLUMES, *READS}
     )
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = "fab guest.list"
+    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
 
     guest: str
     snapshot: str
@@ -109,17 +112,34 @@ class RollbackGuest(Procedure[Premise]):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"roll guest {self.guest} back to {self.snapshot}"
+        return f"roll back guest {self.guest} to snapshot {self.snapshot}"
 
     @property
     def next_command(self) -> str:
         """What comes next."""
-        return "fab guest.list"
+        return f"{PROGRAM} guest.list"
 
     @property
     def confirmation(self) -> str:
         """Everything that the guest has written since is lost: both names have to be typed."""
         return f"{self.guest} {self.snapshot}"
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return the data that is lost and the guest's downtime."""
+        guest = snapshot_guests.only(facts, self.guest)
+        snapshot, name = snapshot_called(guest, self.snapshot), premise.place.shown
+        lines = [f"{name} loses all data written since {taken_at(snapshot) or f'snapshot {self.snapshot}'}"]
+        if guest.state is not GuestState.STOPPED:
+            stop = f"{name} is stopped hard" if guest.state is GuestState.RUNNING else f"if running, {name} is stopped"
+            if not premise.promises:
+                lines.append(f"{stop}; HA decides whether it is started again")
+            elif premise.promises[0].running:
+                lines.append(f"{stop} and is down until the rollback has finished")
+            else:
+                lines.append(f"{stop} and stays stopped after the rollback")
+        if premise.newer.names:
+            lines.append(f"newer snapshots are deleted: {listed(premise.newer.names)}")
+        return tuple(lines)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what is in the way, and what is lost."""
@@ -127,7 +147,8 @@ class RollbackGuest(Procedure[Premise]):
         snapshot = snapshot_called(guest, self.snapshot)
         yield from rollback_findings(facts, guest, snapshot)
         if _wanted(facts, guest) is None:
-            yield HA_START_UNKNOWN.finding(str(guest.vmid), "which guests are under HA was not read")
+            message = f"could not read whether guest {guest.vmid} is an HA resource"
+            yield HA_START_UNKNOWN.finding(str(guest.vmid), message)
         yield from removal_findings(facts, [(guest, in_the_way(facts, guest, snapshot).ours)])
 
     def premise(self, facts: ClusterFacts) -> Premise:
@@ -163,11 +184,11 @@ class RollbackGuest(Procedure[Premise]):
         node, vmid = place.node, place.vmid
         task = f"rollback-{vmid}-{self.now}"
         argv = (PROGRAMS[place.type], "rollback", str(vmid), self.snapshot, *(("--start", "1") if self.start else ()))
-        looks = "write to /etc/pve, and stop here if that fails"
+        looks = "test that /etc/pve is writable, and stop if it is not"
         probe = ("/bin/sh", "-c", _PROBE, "pvefleet-probe", str(vmid))
         return Step(
             id=f"rollback/{vmid}",
-            title=f"roll {place.shown} back to {self.snapshot}",
+            title=f"roll back {place.shown} to snapshot {self.snapshot}",
             reads=READS,
             gate=(
                 partial(guest_marks.free, node=node, vmid=vmid),
@@ -229,8 +250,10 @@ def snapshot_called(guest: Guest, name: str) -> GuestSnapshot:
     """Return a guest's snapshot of that name, which an operator has typed."""
     found = next((one for one in guest.conf.snapshots if one.name == name), None) if guest.conf else None
     if found is None:
-        why = f"has no snapshot {name}" if guest.conf else "has a configuration that was not read"
-        raise UsageError(f"guest {guest.vmid} {why}", hint="fab snapshot.list shows them")
+        why = f"guest {guest.vmid} has no snapshot named {name}"
+        if guest.conf is None:
+            why = f"the configuration of guest {guest.vmid} could not be read"
+        raise UsageError(why, hint=f"list the snapshots: {PROGRAM} snapshot.list")
     return found
 
 
@@ -278,34 +301,36 @@ def rollback_findings(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot
     subject, name = str(guest.vmid), f"{WORDS[guest.type]} {guest.vmid}"
     writable = cluster_health.pmxcfs_writable(facts, node=guest.node)
     if not writable.met:
-        yield ROLLBACK_ONLY_STOPS_GUEST.finding(subject, f"{name} would be stopped, and nothing more: {writable.why}")
+        message = f"the rollback would stop {name} and then fail: {writable.why}"
+        yield ROLLBACK_ONLY_STOPS_GUEST.finding(subject, message)
     if snapshot.snapstate:
-        yield NO_WAY_BACK.finding(subject, f"the snapshot {snapshot.name} of {name} is half made")
+        yield NO_WAY_BACK.finding(subject, f"cannot roll back {name}: snapshot {snapshot.name} is incomplete")
         return
     if _unread(facts, guest, snapshot):
-        message = f"the snapshots on the disks of {name} were not read on {guest.node}"
+        message = f"the snapshots on the disks of {name} could not be read on {guest.node}"
         yield ROLLBACK_OBSTACLES_UNKNOWN.finding(subject, message, node=guest.node)
         return
     without = (*lacking(facts, guest, snapshot), *volume_orphans.lacking(facts, guest, snapshot))
     if without:
-        yield NO_WAY_BACK.finding(subject, f"{', '.join(without)} on {guest.node} has no snapshot {snapshot.name}")
+        message = f"cannot roll back {name}: snapshot {snapshot.name} is missing on {', '.join(without)} ({guest.node})"
+        yield NO_WAY_BACK.finding(subject, message)
     if guest.state is GuestState.RUNNING:
-        message = f"{name} runs, and is stopped hard"
+        message = f"{name} is running; the rollback stops it without a shutdown"
         yield GUEST_STOPPED_HARD.finding(subject, message, node=guest.node, program=PROGRAMS[guest.type])
     newer = in_the_way(facts, guest, snapshot)
     if newer.ours:
-        message = f"newer snapshots of {name} are deleted"
+        message = f"rolling back to {snapshot.name} deletes the newer snapshots of {name}"
         yield NEWER_SNAPSHOTS_GO.finding(subject, message, newer.ours, snapshot=newer.ours[0])
     if newer.strange:
         yield FOREIGN_SNAPSHOTS_IN_WAY.finding(
-            subject, f"{name} has newer snapshots that are not its own", newer.strange
+            subject, f"cannot roll back {name}: its disks have newer snapshots unknown to Proxmox VE", newer.strange
         )
     for place in jobs_of(facts, guest):
         stuck = stuck_job(facts, place)
         if stuck:
             yield REPLICATION_DOES_NOT_FOLLOW.finding(place.job, stuck.message)
         else:
-            yield COPIES_GO_BACK.finding(place.job, f"the copy on {place.target} goes back as well")
+            yield COPIES_GO_BACK.finding(place.job, f"the replica of {name} on {place.target} is rolled back too")
 
 
 def went_back(facts: ClusterFacts, *, node: str, vmid: int, task: str) -> Verdict:
@@ -322,5 +347,7 @@ def stands_on(facts: ClusterFacts, *, node: str, vmid: int, name: str) -> Verdic
     """Does the guest stand on that snapshot now?"""
     guest = guest_marks.marked(facts, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
-        return unmet(f"guest {vmid} was not seen on {node}")
-    return MET if guest.conf.get("parent") == name else unmet(f"{WORDS[guest.type]} {vmid} does not stand on {name}")
+        return unmet(f"the configuration of guest {vmid} could not be read on {node}")
+    if guest.conf.get("parent") == name:
+        return MET
+    return unmet(f"{WORDS[guest.type]} {vmid} has not been rolled back: its parent snapshot is not {name}")

@@ -9,6 +9,7 @@ from parsers.guest_conf import Options
 from pvefleet.cluster.report_fields import cluster_name
 from pvefleet.cluster.unread_sources import require_read
 from pvefleet.core.errors import UsageError
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.snapshots.report import SnapshotConfigReport
 from pvefleet.snapshots.snapshot_guests import only
@@ -23,8 +24,8 @@ def snapshot_config(facts: ClusterFacts, selector: str, name: str, *, diff: bool
     guest = only(facts, selector)
     snapshot = next((one for one in guest.conf.snapshots if one.name == name), None) if guest.conf else None
     if guest.conf is None or snapshot is None:
-        why = "its configuration was not read" if guest.conf is None else f"it has no snapshot {name}"
-        raise UsageError(f"guest {guest.vmid}: {why}", hint="fab snapshot.list shows them")
+        why = "the configuration could not be read" if guest.conf is None else f"there is no snapshot named {name}"
+        raise UsageError(f"guest {guest.vmid}: {why}", hint=f"list the snapshots: {PROGRAM} snapshot.list")
     then = settings(snapshot.options)
     changes = tuple(changed(settings(guest.conf.options), then)) if diff else None
     about = cluster_name(facts), guest.vmid, guest.node, name

@@ -65,7 +65,7 @@ def only(facts: ClusterFacts, selector: str) -> Guest:
     """Return the one guest that *selector* means."""
     guests = choose(facts, parse(selector)).guests
     if len(guests) != 1:
-        raise UsageError(f"{selector!r} means {count(len(guests), 'guest')}, and this is about one")
+        raise UsageError(f"{selector!r} selects {count(len(guests), 'guest')}, but this command needs exactly one")
     return guests[0]
 
 
@@ -78,11 +78,11 @@ def findings(facts: ClusterFacts, chosen: Meant) -> Iterator[Finding]:
     """Yield what is to be known before snapshots of these guests are changed. None of it keeps the others from it."""
     subject = facts.cluster or "cluster"
     if chosen.templates:
-        message = f"{count(len(chosen.templates), 'template')} left out: {_ids(chosen.templates)}"
+        message = f"skipping {count(len(chosen.templates), 'template')}: {_ids(chosen.templates)}"
         yield TEMPLATES_LEFT_OUT.finding(subject, message, guests=selected(one.vmid for one in chosen.templates))
     if chosen.unclear:
         yield GUESTS_LEFT_OUT_RUN_STATE.finding(
-            subject, f"left out, because nobody says whether they run: {_ids(chosen.unclear)}"
+            subject, f"skipping guests that are not known to be running: {_ids(chosen.unclear)}"
         )
     yield from without_node(chosen.astray)
     yield from of_machines(chosen.outside)
@@ -92,13 +92,16 @@ def findings(facts: ClusterFacts, chosen: Meant) -> Iterator[Finding]:
         nodes = sorted({guest.node for guest in stuck})
         evidence = [cluster_health.pmxcfs_writable(facts, node=name).why for name in nodes]
         yield NODES_NOT_CHANGEABLE.finding(
-            subject, f"cannot be changed now: {_ids(stuck)} on {', '.join(nodes)}", evidence
+            subject,
+            f"/etc/pve is not known to be writable on {', '.join(nodes)}, so the snapshots of these guests "
+            f"cannot be changed now: {_ids(stuck)}",
+            evidence,
         )
     locked = [guest for guest in chosen.guests if guest.lock and guest.node not in shut]
     stale = {guest.vmid: guest.lock for guest in locked if guest.at_work is False}
     held = {guest.vmid: guest.lock for guest in locked if guest.vmid not in stale}
-    yield from about(GUESTS_LOCKED, subject, "locked, and nothing works on them:", stale)
-    yield from about(GUESTS_WAITED_FOR, subject, "locked, and waited for:", held)
+    yield from about(GUESTS_LOCKED, subject, "these guests are locked, but no task is running for them:", stale)
+    yield from about(GUESTS_WAITED_FOR, subject, "these guests are locked and will be processed when unlocked:", held)
 
 
 def about(kind: Kind, subject: str, words: str, found: Mapping[int, str | None]) -> Iterator[Finding]:
@@ -118,19 +121,21 @@ def not_known(guest: Guest) -> str:
     """Return why a guest's snapshots are not known; empty where they are."""
     if guest.conf is not None:
         return ""
-    return f"its configuration is not understood: {guest.problem}" if guest.problem else "it has no configuration"
+    if guest.problem:
+        return f"the guest's configuration could not be parsed: {guest.problem}"
+    return "no configuration was found for the guest"
 
 
 def taken_before(chosen: Iterable[Guest], name: str) -> Iterator[Finding]:
     """Yield the guests that have a snapshot of that name from before: it would pass for the one that is wanted."""
     found = {
-        guest.vmid: taken_at(one) or "nobody knows when"
+        guest.vmid: f"taken at {taken_at(one) or 'an unknown time'}"
         for guest in chosen
         if guest.conf
         for one in guest.conf.snapshots
         if one.name == name and not one.snapstate
     }
-    yield from about(SNAPSHOT_NAME_TAKEN, name, f"they have a snapshot {name} already:", found)
+    yield from about(SNAPSHOT_NAME_TAKEN, name, f"these guests already have a snapshot named {name}:", found)
 
 
 def apart(facts: ClusterFacts, vmids: Collection[int], *, name: str, with_ram: Collection[int] = ()) -> str:
@@ -150,12 +155,15 @@ def apart(facts: ClusterFacts, vmids: Collection[int], *, name: str, with_ram: C
             elif one.name == name:
                 on_disks = _taken_on_disks(facts, guest, one)
                 if not on_disks:
-                    return "nobody knows how far apart they were taken: their disks followed when the memory was saved"
+                    return "The time between the snapshots is unknown: the disks were captured after RAM was saved."
                 times += on_disks
     if len(times) < len(vmids) or not all(times):
-        return "it was not seen how far apart they were taken"
+        return "The time between the snapshots could not be determined."
     seconds = max(times) - min(times)
-    return f"taken {seconds} s apart, in whole seconds of the nodes' own clocks: together they are no one point in time"
+    return (
+        f"The snapshots were taken {seconds} s apart, by the nodes' own clocks in whole seconds. "
+        "They do not represent a single point in time."
+    )
 
 
 def _taken_on_disks(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> list[int]:

@@ -67,7 +67,7 @@ def memory_findings(facts: ClusterFacts, guests: Iterable[Guest]) -> Iterator[Fi
     known = view(facts)
     on_zfs = next((one.id for one in (known.storages or {}).values() if one.type == REPLICABLE), "")
     for vmid, why in _not_copied(facts, guests).items():
-        message = f"VM {vmid} is replicated: {why}"
+        message = f"replication of VM {vmid} would fail: {why}"
         yield MEMORY_STOPS_REPLICATION.finding(str(vmid), message, node=known.node_of(vmid), storage=on_zfs)
 
 
@@ -79,5 +79,5 @@ def _not_copied(facts: ClusterFacts, guests: Iterable[Guest]) -> Mapping[int, st
         if guest.vmid in copied and guest.conf is not None and has_memory(guest):
             name = storage_of_memory(guest.conf, storages)
             if name in storages and not is_shared(storages[name]) and storages[name].type != REPLICABLE:
-                found[guest.vmid] = f"its memory would be saved on {name}, which has no replication"
+                found[guest.vmid] = f"the VM's RAM would be saved on storage {name}, which does not support replication"
     return found

@@ -23,13 +23,14 @@ def check_name(name: str) -> None:
     """Refuse a name that Proxmox VE would not take for a snapshot of any guest."""
     if not _NAME.fullmatch(name):
         raise UsageError(
-            f"{name!r} is no name for a snapshot",
-            hint="a letter first, then letters, digits, - and _, two characters at least; auto makes one up",
+            f"{name!r} is not a valid snapshot name",
+            hint="use at least two characters: a letter, then letters, digits, - or _. Or use auto to generate a name",
         )
     if len(name) > LONGEST:
-        raise UsageError(f"the name {name!r} has {len(name)} characters, and a snapshot's at most {LONGEST}")
+        raise UsageError(f"the snapshot name {name!r} has {len(name)} characters; the maximum is {LONGEST}")
     if name.lower() in _RESERVED:
-        raise UsageError(f"Proxmox VE keeps the name {name!r} for itself", hint="take another one; auto makes one up")
+        hint = "choose another name, or use auto to generate one"
+        raise UsageError(f"the snapshot name {name!r} is reserved by Proxmox VE", hint=hint)
 
 
 def made_up(now: str, label: str = "") -> str:
@@ -39,7 +40,8 @@ def made_up(now: str, label: str = "") -> str:
     """
     if label and not _LABEL.fullmatch(label):
         raise UsageError(
-            f"{label!r} is no label", hint="a small letter first, then small letters and digits, 12 at most"
+            f"{label!r} is not a valid label",
+            hint="use at most 12 lower-case letters and digits, starting with a letter",
         )
     return "-".join(filter(None, (AUTO, label, f"{datetime.fromisoformat(now):%Y%m%d-%H%M%S}")))
 

@@ -53,7 +53,7 @@ def taken_on_disk(facts: ClusterFacts, guests: Iterable[Guest], name: str) -> Ma
         disks = [dataset_of(one.name, storages) for one in mine]
         taken = [disk for disk in disks if any(one.name == name for one in pool.snapshots.get(disk, ()))]
         if taken:
-            found[guest.vmid] = f"{', '.join(taken)} has a snapshot {name} that no configuration names"
+            found[guest.vmid] = f"snapshot {name} exists on {', '.join(taken)}, but not in the guest's configuration"
     return found
 
 
@@ -66,17 +66,17 @@ def _of_disks(guest: Guest, storages: Mapping[str, Storage]) -> Iterator[str]:
         if name == "none" or options.get("media") == "cdrom" or _CLOUD_INIT in name:
             continue
         if name.startswith("/"):
-            yield f"{key} is {name}, on no storage"
+            yield f"{key} is the host path {name}, not a storage volume"
             continue
         place, _, volume = name.partition(":")
         kind = storages[place].type if place in storages else _IMPLICIT.get(place)
         if kind is None:
-            yield f"{key} is on {place}, and no storage is called so"
+            yield f"{key} is on storage {place}, which is not defined"
         elif kind in _FORMATS and volume.rpartition(".")[2] not in _FORMATS[kind]:
-            yield f"{key} is {name}, of which the storage makes no snapshots"
+            yield f"{key} ({name}) does not support snapshots with this storage and format"
 
 
 def _of_memory(guest: Guest) -> Iterator[str]:
     for key, value in guest.conf.options if guest.conf else ():
         if _NOT_SAVED.fullmatch(key) and not (key.startswith("hostpci") and "mapping=" in value):
-            yield f"its memory cannot be saved with {key}"
+            yield f"RAM cannot be saved because of the device {key}"

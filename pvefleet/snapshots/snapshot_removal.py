@@ -131,30 +131,37 @@ def _forced(
 ) -> tuple[Kind, str] | None:
     name = snapshot.name
     if snapshot.snapstate == "prepare":
-        return SNAPSHOT_NEEDS_FORCE, f"the snapshot {name} of guest {guest.vmid} is half made"
+        return SNAPSHOT_NEEDS_FORCE, f"snapshot {name} of guest {guest.vmid} is incomplete"
     on_zfs = () if name in whole else lacking(facts, guest, snapshot)
     without = (*on_zfs, *volume_orphans.lacking(facts, guest, snapshot))
-    return (DISKS_LACK_SNAPSHOT, f"{', '.join(without)} on {guest.node} has no snapshot {name}") if without else None
+    if not without:
+        return None
+    return (
+        DISKS_LACK_SNAPSHOT,
+        f"snapshot {name} of guest {guest.vmid} is missing on {', '.join(without)} ({guest.node})",
+    )
 
 
 def removal_findings(facts: ClusterFacts, going: Sequence[tuple[Guest, Sequence[str]]]) -> Iterator[Finding]:
     """Yield what has to be known before these snapshots are deleted."""
-    still = [str(guest.vmid) for guest, names in going if names and _stands_still(facts, guest)]
+    still = [str(guest.vmid) for guest, names in going if names and may_pause(facts, guest)]
     if still:
-        message = f"they may stand still meanwhile: {', '.join(still)}"
+        message = f"these VMs may pause while their qcow2 snapshots are deleted: {', '.join(still)}"
         yield MACHINES_STAND_STILL.finding(facts.cluster or "cluster", message, guests=",".join(still))
     for guest, names in going:
         if gone := guests_without_disks(facts).get(guest.vmid):
-            yield GUEST_WITHOUT_DISKS.finding(str(guest.vmid), f"{guest.node} does not have {', '.join(gone.missing)}")
+            message = f"disks of guest {guest.vmid} are missing on {guest.node}: {', '.join(gone.missing)}"
+            yield GUEST_WITHOUT_DISKS.finding(str(guest.vmid), message)
         for name, (kind, why) in forced(facts, guest, names).items():
             yield kind.finding(f"{guest.vmid}/{name}", why)
         for place in runs_first(facts, guest) if names else ():
             stuck = stuck_job(facts, place)
             if stuck:
-                yield REPLICATION_CANNOT_RUN_FIRST.finding(place.job, f"guest {guest.vmid}: {stuck.message}")
+                message = f"snapshots of guest {guest.vmid} can be deleted only after replication, but {stuck.message}"
+                yield REPLICATION_CANNOT_RUN_FIRST.finding(place.job, message)
             else:
                 yield REPLICATION_RUNS_FIRST.finding(
-                    place.job, f"replication job {place.job} runs before snapshots are deleted"
+                    place.job, f"replication job {place.job} will be run before the snapshots are deleted"
                 )
 
 
@@ -164,7 +171,7 @@ def stuck_job(facts: ClusterFacts, place: JobPlace) -> Finding | None:
     return next(would_not_run(view(facts), job, place.owner), None)
 
 
-def _stands_still(facts: ClusterFacts, guest: Guest) -> bool:
+def may_pause(facts: ClusterFacts, guest: Guest) -> bool:
     """Does the machine run on disks that keep their snapshots inside their own file? It waits while one is deleted."""
     storages = view(facts).storages or {}
     if guest.conf is None or not has_memory(guest):

@@ -10,6 +10,7 @@ from typing import ClassVar
 from pvefleet.cluster import cluster_health
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -27,7 +28,7 @@ from pvefleet.guests.guest_locks import unlock
 from pvefleet.guests.guest_marks import WORDS
 from pvefleet.snapshots import snapshot_guests
 
-_UNFINISHED = {"create": "made", "import": "made", "destroyed": "removed"}
+_UNFINISHED = {"create": "creation", "import": "import", "destroyed": "removal"}
 """Locks of guests that are not whole yet, or any more, with what was broken off."""
 LEFT = frozenset(
     {
@@ -68,7 +69,7 @@ class UnlockGuest(Procedure[Premise]):
     name: ClassVar[str] = "snapshot.unlock"
     reads: ClassVar[frozenset[Section]] = frozenset({Section.QUORUM, Section.GUEST_CONFIGS, *READS})
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = "fab guest.list"
+    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
 
     guest: str
     accepted: tuple[str, ...] = ()
@@ -76,7 +77,7 @@ class UnlockGuest(Procedure[Premise]):
     @property
     def summary(self) -> str:
         """What it does."""
-        return f"take the lock off guest {self.guest}"
+        return f"unlock guest {self.guest}"
 
     @property
     def idle(self) -> str:
@@ -93,7 +94,7 @@ class UnlockGuest(Procedure[Premise]):
         one = snapshot_guests.only(facts, self.guest)
         seen = guest_marks.marked(facts, node=one.node, vmid=one.vmid)
         if seen is None or seen.conf is None:
-            raise Refused(f"the configuration of guest {one.vmid} was not read on {one.node}")
+            raise Refused(f"the configuration of guest {one.vmid} could not be read on {one.node}")
         half = tuple(snapshot.name for snapshot in seen.conf.snapshots if snapshot.snapstate)
         return Premise(PlacedGuest(one.vmid, one.type, one.node), seen.conf.get("lock") or "", half)
 
@@ -106,7 +107,7 @@ class UnlockGuest(Procedure[Premise]):
             (
                 Step(
                     id=f"unlock/{place.vmid}",
-                    title=f"take the lock {premise.lock} off {place.shown}",
+                    title=f"remove the {premise.lock} lock from {place.shown}",
                     reads=READS,
                     gate=(
                         partial(cluster_health.pmxcfs_writable, node=place.node),
@@ -125,7 +126,7 @@ def unlock_findings(facts: ClusterFacts, *, node: str, vmid: int) -> Iterator[Fi
     """Yield what speaks against taking the guest's lock off."""
     guest = guest_marks.marked(facts, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
-        message = f"the configuration of guest {vmid} was not read on {node}"
+        message = f"the configuration of guest {vmid} could not be read on {node}"
         yield LOCK_USE_UNKNOWN.finding(str(vmid), message, node=node)
         return
     name, lock = f"{WORDS[guest.type]} {vmid}", guest.conf.get("lock")
@@ -133,7 +134,8 @@ def unlock_findings(facts: ClusterFacts, *, node: str, vmid: int) -> Iterator[Fi
         yield GUEST_NOT_LOCKED.finding(str(vmid), f"{name} is not locked")
         return
     if lock not in LEFT:
-        yield LOCK_NOT_LEFT_BY_TASK.finding(str(vmid), f"{name} is locked ({lock})", node=node)
+        message = f"{name} is locked ({lock}), but this is not a lock that a task leaves behind"
+        yield LOCK_NOT_LEFT_BY_TASK.finding(str(vmid), message, node=node)
         return
     unread = [
         one.name
@@ -141,14 +143,14 @@ def unlock_findings(facts: ClusterFacts, *, node: str, vmid: int) -> Iterator[Fi
         if (one.name == node or lock in _FROM_ELSEWHERE) and not (one.marks and one.marks.tasks.value is not None)
     ]
     if unread:
-        message = f"{name} is locked ({lock}), and the tasks of {', '.join(unread)} were not read"
+        message = f"{name} is locked ({lock}), and the task list of {', '.join(unread)} could not be read"
         yield LOCK_USE_UNKNOWN.finding(str(vmid), message, node=unread[0])
     elif tasks := guest_marks.workers(facts, guest):
         names = [task.upid.text for task in tasks]
-        message = f"a task works on {name}, which is locked ({lock})"
+        message = f"{name} is locked ({lock}) by a task that is still running"
         yield GUEST_IN_WORK.finding(str(vmid), message, names, node=tasks[0].upid.node)
     elif lock == "rollback":
-        yield ROLLBACK_BROKE_OFF.finding(str(vmid), f"a rollback of {name} was broken off")
+        yield ROLLBACK_BROKE_OFF.finding(str(vmid), f"a snapshot rollback of {name} was interrupted")
     elif lock in _UNFINISHED:
-        message = f"{name} was being {_UNFINISHED[lock]}, and that was broken off"
+        message = f"the {_UNFINISHED[lock]} of {name} was interrupted, so the guest may be incomplete"
         yield GUEST_INCOMPLETE.finding(str(vmid), message, node=node, program=PROGRAMS[guest.type])

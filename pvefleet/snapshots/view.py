@@ -34,17 +34,17 @@ _ORPHAN_COLUMNS = (
     Column("NODE"),
     Column("SNAPSHOT"),
     Column("SIZE", right=True, gives=1, drops=True),
-    Column("LACKS"),
-    Column("WHAT REMOVES IT", gives=2, below=True),
+    Column("MISSING"),
+    Column("COMMAND TO REMOVE", gives=2, below=True),
 )
 _LACKS = {
-    OrphanKind.NO_ENTRY: "entry",
+    OrphanKind.NO_ENTRY: "in config",
     OrphanKind.NO_GUEST: "guest",
     OrphanKind.NO_JOB: "job",
-    OrphanKind.NO_DISK: "disk",
+    OrphanKind.NO_DISK: "on disk",
 }
-_HALF = {SnapshotState.MAKING: "half made", SnapshotState.DELETING: "half deleted"}
-_WORK = {SnapshotState.MAKING: "being made", SnapshotState.DELETING: "being deleted"}
+_HALF = {SnapshotState.MAKING: "incomplete", SnapshotState.DELETING: "partly deleted"}
+_WORK = {SnapshotState.MAKING: "being created", SnapshotState.DELETING: "being deleted"}
 _CURRENT = "current"
 _INDENT = "  "
 
@@ -75,7 +75,7 @@ def print_snapshot_config(report: SnapshotConfigReport, console: Console) -> Non
     for line in report.diff:
         console.print(Text(line, "good" if line.startswith("+") else "bad"))
     if not report.diff:
-        console.print("The configuration is the same now.")
+        console.print("The current configuration is identical to the snapshot's.")
 
 
 def print_orphans(report: OrphansReport, console: Console) -> None:
@@ -95,16 +95,16 @@ def print_orphans(report: OrphansReport, console: Console) -> None:
         ]
         print_rows(_ORPHAN_COLUMNS, rows, console)
         console.print()
-    number = count(len(report.orphans), "snapshot") if report.orphans else "No snapshot"
-    console.print(Text(f"{number} on a disk or in a configuration alone; the disks of {read_text(report)}", "title"))
+    number = count(len(report.orphans), "orphaned snapshot") if report.orphans else "No orphaned snapshots"
+    console.print(Text(f"{number}; disks of {read_text(report)}", "title"))
     console.print()
-    print_findings(report.findings, console, well="Nothing else is wrong.")
+    print_findings(report.findings, console, well="No other problems were found.")
 
 
 def _summary(report: SnapshotListReport, having: int) -> str:
     ram = f" ({report.ram_total} with RAM)" if report.ram_total else ""
     unread = sum(guest.snapshots is None for guest in report.guests)
-    unseen = f", {count(unread, 'configuration')} not read" if unread else ""
+    unseen = f", {count(unread, 'configuration')} could not be read" if unread else ""
     guests = f"{having} of {count(len(report.guests), 'guest')}{unseen}"
     return f"{count(report.snapshots_total, 'snapshot')}{ram} on {guests}; {read_text(report)}"
 
@@ -161,7 +161,7 @@ def _notes(one: ListedSnapshot) -> Cell:
     if one.origin is not SnapshotOrigin.MANUAL:
         notes.append(one.origin.value)
     if one.snapstate:
-        word = (_WORK if one.at_work else _HALF).get(one.state, f"not whole ({one.snapstate})")
+        word = (_WORK if one.at_work else _HALF).get(one.state, f"incomplete ({one.snapstate})")
         return (", ".join([*notes, word]), "warn" if one.at_work else "bad")
     return ", ".join(notes)
 

@@ -85,7 +85,7 @@ def unread(facts: ClusterFacts, guests: Iterable[Guest], on: Sequence[str], *, e
         if storage not in whole[node]:
             missing.setdefault(storage, []).append(node)
     for storage, nodes in missing.items():
-        message = f"the snapshots on {storage} were not read on {', '.join(nodes)}"
+        message = f"the snapshots on storage {storage} could not be read on {', '.join(nodes)}"
         yield STORAGE_SNAPSHOTS_UNREAD.finding(storage, message, node=nodes[0])
 
 
