@@ -68,7 +68,7 @@ def members(everybody: tuple[Host, ...]) -> dict[str, Host]:
 def member(newcomer: Host, members: dict[str, Host]) -> Host:
     """A member of the cluster that a node is to join."""
     if not members:
-        pytest.skip(f"no member was named beside {newcomer.backend.hostname}")
+        pytest.skip(f"no cluster member was given to compare {newcomer.backend.hostname} with")
     return next(iter(members.values()))
 
 
@@ -91,7 +91,7 @@ def joiner(newcomer: Host, everybody: tuple[Host, ...], members: dict[str, Host]
     """The node, where it is to join: the first that is named begins a cluster that is not there yet."""
     first = everybody[0].check_output("uname -n")
     if not members and newcomer.check_output("uname -n") == first:
-        pytest.skip("it begins the cluster, and keeps its guests")
+        pytest.skip("the node creates the cluster and keeps its guests")
     return newcomer
 
 
@@ -99,5 +99,5 @@ def joiner(newcomer: Host, everybody: tuple[Host, ...], members: dict[str, Host]
 def newcomer(host: Host) -> Host:
     """The node, where it is in no cluster yet: members have every right to a key and to guests."""
     if host.file("/etc/pve/corosync.conf").exists:
-        pytest.skip("it is in a cluster")
+        pytest.skip("the node is already a cluster member")
     return host

@@ -21,34 +21,34 @@ PLACES = {
 Proxmox VE makes directories itself."""
 
 
-def test_its_name_means_an_address_of_its_own(host: Host) -> None:
+def test_host_name_resolves_to_a_local_address(host: Host) -> None:
     named = {line.split()[0] for line in host.check_output("getent ahosts $(uname -n)").splitlines()}
     own = set(re.findall(r"inet6? ([^/ ]+)", host.check_output("ip -o addr show scope global")))
     assert named & own
     assert not {address for address in named if address.startswith("127.") or address == "::1"}
 
 
-def test_every_other_nodes_name_means_that_node(host: Host, others: dict[str, str]) -> None:
+def test_other_node_names_resolve_correctly(host: Host, others: dict[str, str]) -> None:
     for name, address in others.items():
         assert address in host.run("getent ahosts %s", name).stdout.split(), name
 
 
-def test_the_cluster_file_system_is_there_and_takes_writes(host: Host) -> None:
+def test_pmxcfs_is_mounted_and_writable(host: Host) -> None:
     assert host.run("grep -q ' /etc/pve fuse' /proc/self/mounts").succeeded
     assert host.check_output("stat -c %A /etc/pve/local") == "lrwxr-xr-x"
 
 
-def test_it_has_no_guests(joiner: Host) -> None:
+def test_node_has_no_guests(joiner: Host) -> None:
     assert joiner.check_output("find /etc/pve/nodes -path '*/qemu-server/*.conf' -o -path '*/lxc/*.conf'") == ""
 
 
-def test_nothing_is_left_of_an_earlier_cluster(newcomer: Host) -> None:
+def test_node_has_no_leftover_cluster_configuration(newcomer: Host) -> None:
     files = ("/etc/corosync/authkey", "/etc/corosync/corosync.conf")
     assert [path for path in files if newcomer.file(path).exists] == []
     assert newcomer.run("systemctl is-active corosync").stdout.strip() != "active"
 
 
-def test_its_clock_is_that_of_every_other_node(host: Host, clocks: dict[str, tuple[float, float]]) -> None:
+def test_clock_matches_the_other_nodes(host: Host, clocks: dict[str, tuple[float, float]]) -> None:
     own, doubt = clocks[host.check_output("uname -n")]
     far = {
         name: clock - own for name, (clock, more) in clocks.items() if abs(clock - own) > SECONDS_APART + doubt + more
@@ -56,13 +56,13 @@ def test_its_clock_is_that_of_every_other_node(host: Host, clocks: dict[str, tup
     assert far == {}
 
 
-def test_its_clock_is_kept_by_ntp(host: Host) -> None:
+def test_clock_is_synchronized_by_ntp(host: Host) -> None:
     assert host.check_output("timedatectl show -p NTPSynchronized --value") == "yes"
 
 
-def test_members_log_in_to_one_another_by_key(host: Host, others: dict[str, str], members: dict[str, Host]) -> None:
+def test_ssh_key_login_works_between_members(host: Host, others: dict[str, str], members: dict[str, Host]) -> None:
     if host.check_output("uname -n") not in members:
-        pytest.skip("a join exchanges the keys")
+        pytest.skip("SSH keys are exchanged when the node joins")
     refused = {}
     for name in others.keys() & members.keys():
         known = f"/etc/pve/nodes/{name}/ssh_known_hosts /etc/ssh/ssh_known_hosts"
@@ -72,7 +72,7 @@ def test_members_log_in_to_one_another_by_key(host: Host, others: dict[str, str]
     assert refused == {}
 
 
-def test_it_has_the_places_of_the_clusters_local_storages(newcomer: Host, member: Host) -> None:
+def test_node_has_the_pools_and_volume_groups_of_local_storages(newcomer: Host, member: Host) -> None:
     missing = [
         storage.id
         for storage in storage_cfg.read(f"{member.check_output('cat /etc/pve/storage.cfg')}\n")
@@ -82,7 +82,7 @@ def test_it_has_the_places_of_the_clusters_local_storages(newcomer: Host, member
     assert missing == []
 
 
-def test_it_has_the_bridges_that_every_member_has(newcomer: Host, member: Host, members: dict[str, Host]) -> None:
+def test_node_has_the_bridges_common_to_all_members(newcomer: Host, member: Host, members: dict[str, Host]) -> None:
     def bridges(host: Host) -> set[str]:
         return {path.split("/")[4] for path in host.run("ls -d /sys/class/net/*/bridge").stdout.split()}
 
@@ -90,17 +90,17 @@ def test_it_has_the_bridges_that_every_member_has(newcomer: Host, member: Host, 
     assert everywhere - bridges(newcomer) == set()
 
 
-def test_no_qdevice_has_votes_for_another_number_of_nodes(member: Host) -> None:
+def test_cluster_has_no_qdevice(member: Host) -> None:
     assert "device {" not in member.check_output("cat /etc/pve/corosync.conf")
 
 
-def test_all_have_one_major_release(everybody: tuple[Host, ...]) -> None:
+def test_all_nodes_run_the_same_major_release(everybody: tuple[Host, ...]) -> None:
     versions = [host.check_output("pveversion").split("/")[1] for host in everybody]
     assert len({version.split(".")[0] for version in versions}) == 1, versions
 
 
 @pytest.mark.parametrize("port", [22, 8006])
-def test_every_other_node_takes_its_connections(host: Host, others: dict[str, str], port: int) -> None:
+def test_other_nodes_accept_connections_on_tcp_port(host: Host, others: dict[str, str], port: int) -> None:
     refused = [
         name
         for name, address in others.items()
@@ -109,7 +109,7 @@ def test_every_other_node_takes_its_connections(host: Host, others: dict[str, st
     assert refused == []
 
 
-def test_full_packets_reach_every_other_node_in_time(host: Host, ways: set[tuple[str, str]]) -> None:
+def test_full_size_packets_reach_other_nodes_with_low_latency(host: Host, ways: set[tuple[str, str]]) -> None:
     for name, address in sorted(ways):
         device = re.search(r"dev (\S+)", host.check_output("ip -o route get %s", address))
         assert device, name

@@ -32,40 +32,40 @@ except TimeoutError:
 def quorum(host: Host, members: dict[str, Host]) -> QuorumStatus:
     """What a member sees of the cluster."""
     if host.check_output("uname -n") not in members:
-        pytest.skip("it is in no cluster")
+        pytest.skip("the node is not a cluster member")
     return corosync_quorumtool.read(host.run("corosync-quorumtool -s").stdout)
 
 
-def test_it_has_quorum_and_nobody_is_away(quorum: QuorumStatus) -> None:
+def test_cluster_is_quorate_and_all_nodes_are_online(quorum: QuorumStatus) -> None:
     assert quorum.quorate
     assert quorum.total_votes == quorum.highest_expected
 
 
-def test_the_votes_suffice_until_another_node_is_up(quorum: QuorumStatus) -> None:
+def test_cluster_keeps_quorum_during_the_join(quorum: QuorumStatus) -> None:
     if quorum.node_count == 1:
-        pytest.skip("a cluster of one has no quorum until its second node is up")
+        pytest.skip("a one-node cluster always loses quorum until the second node is online")
     assert quorum.total_votes >= (quorum.highest_expected + 1) // 2 + 1
 
 
-def test_all_members_have_one_authkey(members: dict[str, Host]) -> None:
+def test_all_members_have_the_same_authkey(members: dict[str, Host]) -> None:
     keys = {name: host.check_output("sha256sum </etc/corosync/authkey") for name, host in members.items()}
     assert len(set(keys.values())) <= 1, keys
 
 
-def test_nobody_else_changes_the_nodelist(member: Host) -> None:
+def test_corosync_configuration_is_not_locked(member: Host) -> None:
     assert not member.file("/etc/pve/priv/lock/file-corosync_conf").exists
 
 
-def test_corosyncs_packets_arrive_on_every_link(
+def test_corosync_packets_arrive_on_every_link(
     newcomer: Host, members: dict[str, Host], conf: CorosyncConf | None
 ) -> None:
     """From the members alone: on them, corosync itself has the ports."""
     if conf is None:
-        pytest.skip("no member was named")
+        pytest.skip("no cluster member was given")
     there = [node for node in conf.nodes if node.name in members]
     for link, address in there[0].addresses:
         own = re.search(r" src (\S+)", newcomer.check_output("ip -o route get %s", address))
-        assert own, f"no way to link {link}"
+        assert own, f"no route for link {link}"
         port, theirs = str(link_port(conf, link)), [dict(node.addresses)[link] for node in there]
         with ThreadPoolExecutor(1) as aside:
             unheard = aside.submit(
