@@ -114,7 +114,7 @@ def test_a_sound_machine_gets_its_environment_once(machine: Machine) -> None:
     machine.python("3.13.5")
     first, second = machine.setup(root=False), machine.setup(root=False)
     assert (first.returncode, second.returncode) == (0, 0), first.stderr + second.stderr
-    assert "making .venv with Python 3.13.5" in first.stdout
+    assert "creating .venv with Python 3.13.5" in first.stdout
     assert second.stdout == "setup: .venv is ready\n"
     assert len(machine.log) == 1
     assert "--require-hashes --only-binary :all: -r requirements.lock" in machine.log[0]
@@ -130,7 +130,7 @@ def test_the_distributions_own_python_is_taken_where_it_serves(
     machine.has(*LAB_TOOLS)
     machine.python("3.12.1")
     machine.python(version, has_venv=has_venv, name=DISTRIBUTIONS_OWN)
-    assert f"making .venv with Python {used}\n" in machine.setup(root=False).stdout
+    assert f"creating .venv with Python {used}\n" in machine.setup(root=False).stdout
 
 
 def test_a_changed_lock_is_installed_into_the_same_environment(machine: Machine) -> None:
@@ -139,7 +139,7 @@ def test_a_changed_lock_is_installed_into_the_same_environment(machine: Machine)
     machine.setup(root=False)
     (machine.tree / "requirements.lock").write_text("fabric==3.2.4 --hash=sha256:00\n")
     again = machine.setup(root=False)
-    assert "making" not in again.stdout
+    assert "creating" not in again.stdout
     assert "installing requirements.lock" in again.stdout
     assert len(machine.log) == 2
 
@@ -149,7 +149,7 @@ def test_an_environment_that_was_moved_is_made_anew(machine: Machine) -> None:
     machine.python("3.11.2")
     machine.setup(root=False)
     (machine.tree / ".venv/bin/pip").write_text("#!/elsewhere/.venv/bin/python\n")
-    assert "making .venv" in machine.setup(root=False).stdout
+    assert "creating .venv" in machine.setup(root=False).stdout
 
 
 def test_a_folder_that_is_no_environment_is_left_alone(machine: Machine) -> None:
@@ -159,7 +159,7 @@ def test_a_folder_that_is_no_environment_is_left_alone(machine: Machine) -> None
     (machine.tree / ".venv/letter").write_text("dear all")
     refused = machine.setup(root=False)
     assert refused.returncode == 1
-    assert refused.stderr == "setup: .venv is there, but is no virtual environment: move it away\n"
+    assert refused.stderr == "setup: .venv exists but is not a virtual environment; move or remove it\n"
     assert (machine.tree / ".venv/letter").read_text() == "dear all"
 
 
@@ -175,7 +175,8 @@ def test_without_a_usable_python_an_ordinary_user_reads_one_line(
     assert refused.returncode == 1
     assert refused.stdout == ""
     assert refused.stderr == (
-        f"setup: needs Python 3.11 or newer with venv (here: Python {version}); as root: apt-get install {package}\n"
+        f"setup: Python 3.11 or newer with venv is required (found: Python {version}); "
+        f"run as root: apt-get install {package}\n"
     )
 
 
@@ -185,7 +186,8 @@ def test_without_the_labs_programs_an_ordinary_user_still_gets_the_tool(machine:
     done = machine.setup(root=False)
     assert done.returncode == 0
     assert (
-        "setup: the lab (make test, make demo) also needs: apt-get install mmdebstrap uidmap (as root)" in done.stdout
+        "setup: the lab (make test, make demo) needs more packages; run as root: apt-get install mmdebstrap uidmap"
+        in done.stdout
     )
     assert done.stdout.endswith("setup: .venv is ready\n")
 
@@ -225,7 +227,8 @@ def test_no_python_after_all_ends_in_one_line(machine: Machine) -> None:
     failed = machine.setup(root=True)
     assert failed.returncode == 1
     assert failed.stderr.splitlines() == [
-        "setup: no Python 3.11 or newer with venv; install one, or name it: PYTHON=/path/to/python3 make setup"
+        "setup: Python 3.11 or newer with venv was not found; install it, or give its path: "
+        "PYTHON=/path/to/python3 make setup"
     ]
 
 

@@ -94,7 +94,7 @@ def test_one_that_denies_knows_no_login(bmc: Bmc) -> None:
 
 
 def test_an_unknown_fault_is_refused(bmc: Bmc) -> None:
-    with pytest.raises(LabError, match="a BMC can be ok, hang, deny, lie, not 'explode'"):
+    with pytest.raises(LabError, match="unknown BMC fault 'explode'; choose from ok, hang, deny, lie"):
         bmc.service.break_("pve01", "explode")
 
 

@@ -20,5 +20,5 @@ def test_its_shop_loses_no_more_than_the_plan_says() -> None:
     )
 
     assert done.returncode == 0, (done.stdout[-2000:], done.stderr[-2000:])
-    assert "The shop is home" in done.stdout
+    assert "VM 101 is back on pve02" in done.stdout
     assert not Lab.lives_in(TREE / ".lab" / "demo")

@@ -29,7 +29,7 @@ class Node:
 def written(tmp_path: Path, node: Node) -> str:
     site: Any = SimpleNamespace(machines={"pve03": node})
     file = tmp_path / "diagnosis.txt"
-    assert diagnosis.written(site, file) == f"what the nodes say is in {file}"
+    assert diagnosis.written(site, file) == f"the nodes' status and logs are in {file}"
     return file.read_text()
 
 

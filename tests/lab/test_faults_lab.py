@@ -100,11 +100,11 @@ def test_a_killed_node_says_no_goodbye(lab: Lab) -> None:
 def test_a_dead_node_accepts_no_command_and_is_not_killed_twice(lab: Lab) -> None:
     lab.kill("pve02")
 
-    with pytest.raises(LabError, match="pve02 is off"):
+    with pytest.raises(LabError, match="pve02 is powered off"):
         lab.exec("pve02", ["true"])
-    with pytest.raises(LabError, match="pve02 is off"):
+    with pytest.raises(LabError, match="pve02 is powered off"):
         lab.kill("pve02")
-    with pytest.raises(LabError, match="pve01 is running already"):
+    with pytest.raises(LabError, match="pve01 is already running"):
         lab.start("pve01")
 
 
@@ -132,7 +132,7 @@ def test_the_management_controller_switches_the_power(lab: Lab) -> None:
     assert lab.bmc("pve03", "off") == "off"
     assert lab.bmc("pve03", "on") == "on"
     assert lab.status()["nodes"][2]["state"] == "running"
-    with pytest.raises(LabError, match="a BMC does status, on, off, not 'reset'"):
+    with pytest.raises(LabError, match="unknown BMC action 'reset'"):
         lab.bmc("pve03", "reset")
 
 
@@ -317,5 +317,5 @@ def test_a_latency_shows_in_ping_alone_and_whether_answers_come_is_real(lab: Lab
 def test_a_lie_beyond_reason_is_refused(lab: Lab) -> None:
     with pytest.raises(LabError, match="at most ten years"):
         lab.skew("pve01", 1e12)
-    with pytest.raises(LabError, match="0 to 60000 ms, not -1"):
+    with pytest.raises(LabError, match="between 0 and 60000 ms, not -1"):
         lab.latency("pve01", -1.0)

@@ -43,7 +43,7 @@ def test_a_package_goes_but_for_its_configuration_and_comes_back(tmp_path: Path)
 
 def test_what_is_not_there_is_not_removed_and_what_is_there_not_installed(tmp_path: Path) -> None:
     root = disk(tmp_path / "root")
-    with pytest.raises(LabError, match="other is not installed there"):
+    with pytest.raises(LabError, match="other is not installed on this node"):
         packages.remove(root, "other")
-    with pytest.raises(LabError, match="tool is not missing there"):
+    with pytest.raises(LabError, match="tool is already installed on this node"):
         packages.install(root, root, "tool")

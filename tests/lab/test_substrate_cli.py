@@ -42,7 +42,7 @@ def test_a_lab_is_started_shown_and_ended(state_dir: Path) -> None:
     assert [[*row[:2], *row[3:]] for row in rows] == [
         [f"pve0{number}", "running", "up", "up", f"127.{block}.1.{number}:2222"] for number in (1, 2, 3)
     ]
-    assert (down.returncode, down.stdout) == (0, "the lab is gone\n")
+    assert (down.returncode, down.stdout) == (0, "the lab is stopped\n")
 
 
 def test_exec_passes_input_output_and_exit_status(lab: Lab) -> None:
@@ -57,44 +57,44 @@ def test_every_fault_says_what_it_did_and_status_shows_it(lab: Lab) -> None:
         assert done.returncode == 0, done.stderr
         return done.stdout
 
-    assert said("lab.cut", "pve03", "--link", "1") == "link 1 of pve03 is cut\n"
-    assert said("lab.cut", "pve02", "--outside") == "every link from this machine to pve02 is cut\n"
-    assert said("lab.hang", "pve02") == "/etc/pve of pve02 hangs\n"
-    assert said("lab.partition", "pve01,pve02/pve03") == "parted: pve01,pve02 / pve03\n"
-    assert said("lab.kill", "pve03") == "pve03 is off\n"
+    assert said("lab.cut", "pve03", "--link", "1") == "link 1 of pve03 is disconnected\n"
+    assert said("lab.cut", "pve02", "--outside") == "every link from this workstation to pve02 is disconnected\n"
+    assert said("lab.hang", "pve02") == "/etc/pve hangs on pve02\n"
+    assert said("lab.partition", "pve01,pve02/pve03") == "partitioned: pve01,pve02 / pve03\n"
+    assert said("lab.kill", "pve03") == "pve03 is powered off\n"
     assert said("lab.bmc", "pve03") == "Chassis Power is off\n"
-    assert "made up, its `date` alone says so" in said("lab.skew", "pve01", "--seconds", "-3")
-    assert "made up, its `ping` alone says so" in said("lab.latency", "pve01", "--milliseconds", "8")
+    assert "a simulated offset of -3 s" in said("lab.skew", "pve01", "--seconds", "-3")
+    assert "a simulated round-trip time of 8 ms" in said("lab.latency", "pve01", "--milliseconds", "8")
     status = said("lab.status")
-    assert "date -3 s, made up\n" in status
-    assert "ping 8 ms, made up\n" in status
+    assert "date -3 s, simulated\n" in status
+    assert "ping 8 ms, simulated\n" in status
     assert [line for line in status.splitlines() if len(line) > 80 and "hosts.toml" not in line] == []
     assert "partition: pve01, pve02 / pve03" in status
     assert [line.split()[3:] for line in status.splitlines() if line.startswith("pve0")][1:] == [
         ["up", "up", "cut", "pmxcfs", "hung"],
         ["up", "cut", f"127.{lab.spec.block}.1.3:2222"],
     ]
-    assert said("lab.unhang", "pve02") == "/etc/pve of pve02 answers again\n"
+    assert said("lab.unhang", "pve02") == "/etc/pve responds again on pve02\n"
     assert said("lab.start", "pve03") == "pve03 is booting\n"
-    assert said("lab.uninstall", "pve01") == "pve01 is without corosync-qdevice\n"
+    assert said("lab.uninstall", "pve01") == "removed corosync-qdevice from pve01\n"
     assert said("lab.qnetd") == f"qnetd is up: 10.77.0.250 for the nodes, 127.{lab.spec.block}.1.250:2222 from here\n"
     status = said("lab.status")
     assert " without corosync-qdevice\n" in status
     assert "\nqnetd running " in status
-    assert said("lab.install", "pve01") == "pve01 has corosync-qdevice again\n"
+    assert said("lab.install", "pve01") == "reinstalled corosync-qdevice on pve01\n"
     assert said("lab.freeze", "pve03") == "pve03 is frozen\n"
-    assert said("lab.thaw", "pve03") == "pve03 runs on\n"
-    assert said("lab.heal", "pve03", "--link", "1") == "link 1 of pve03 is whole\n"
-    assert said("lab.join") == "all nodes hear each other again\n"
+    assert said("lab.thaw", "pve03") == "pve03 is running again\n"
+    assert said("lab.heal", "pve03", "--link", "1") == "link 1 of pve03 is connected\n"
+    assert said("lab.join") == "the network partition is removed\n"
 
 
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
-        (["lab.status"], "no lab is running here: start one with `inv lab.up`"),
-        (["lab.up", "--nodes", "many"], "--nodes takes a number, not 'many'"),
+        (["lab.status"], "no lab is running here. Start one: inv lab.up"),
+        (["lab.up", "--nodes", "many"], "--nodes must be a number, not 'many'"),
         (["lab.up", "--nodes", "1"], "a lab has 2 to 32 nodes, not 1"),
-        (["lab.exec", "pve01"], "no command: inv lab.exec NODE -- CMD"),
+        (["lab.exec", "pve01"], "no command was given. Usage: inv lab.exec NODE -- COMMAND"),
     ],
 )
 def test_what_cannot_be_done_is_one_line_on_standard_error_and_exit_3(

@@ -142,9 +142,9 @@ def test_a_start_that_is_killed_halfway_leaves_nothing(state_dir: Path) -> None:
 def test_a_second_lab_in_the_same_folder_or_on_the_same_addresses_is_refused(state_dir: Path, tmp_path: Path) -> None:
     lab = Lab.up(state_dir, blank=True, block=free_block(FIRST_BLOCK), tied=True)
 
-    with pytest.raises(LabError, match="a lab is running in"):
+    with pytest.raises(LabError, match="a lab is already running in"):
         Lab.up(state_dir, blank=True, block=free_block(FIRST_BLOCK))
-    with pytest.raises(LabError, match=f"127.{lab.spec.block}.1.1:2222 is taken"):
+    with pytest.raises(LabError, match=f"cannot listen on 127.{lab.spec.block}.1.1:2222"):
         Lab.up(tmp_path / "other", blank=True, block=lab.spec.block)
 
     assert lab.exec("pve01", ["true"])[0] == 0
@@ -163,5 +163,5 @@ def test_two_labs_live_side_by_side(state_dir: Path, tmp_path: Path) -> None:
 
 
 def test_where_no_lab_runs_it_says_how_to_start_one(state_dir: Path) -> None:
-    with pytest.raises(LabError, match=r"no lab is running here: start one with `inv lab\.up`"):
+    with pytest.raises(LabError, match=r"no lab is running here\. Start one: inv lab\.up"):
         Lab.attach(state_dir)

@@ -22,14 +22,14 @@ from lab.state import hosts_toml_text
     [
         ({"nodes": 1}, "2 to 32 nodes, not 1"),
         ({"nodes": 33}, "2 to 32 nodes, not 33"),
-        ({"pve": "7"}, "no Proxmox VE 7 in the lab"),
+        ({"pve": "7"}, "cannot emulate Proxmox VE 7"),
         ({"guests": -1}, "sample guests, not -1"),
-        ({"token": 10}, "300 to 60000 ms, not 10"),
+        ({"token": 10}, "300 and 60000 ms, not 10"),
         ({"block": 255}, "2 to 254"),
         ({"prefix": "a.b"}, "not 'a.b'"),
         ({"prefix": ""}, "not ''"),
-        ({"names": ("north", "north", "south")}, "as many names"),
-        ({"names": ("north", "rootfs", "south")}, "as many names"),
+        ({"names": ("north", "north", "south")}, "3 different names"),
+        ({"names": ("north", "rootfs", "south")}, "3 different names"),
         ({"names": ("north", "../east", "south")}, "letters, digits and dashes"),
         ({"links": 3}, "links in a lab"),
     ],
@@ -137,7 +137,9 @@ def test_a_lab_like_a_cluster_has_its_names_and_links() -> None:
     assert {name: one["links"] for name, one in nodes.items()} == {"north": ["10.77.0.1"], "south": ["10.77.0.2"]}
 
 
-@pytest.mark.parametrize(("words", "reason"), [(["melt"], "no order melt: it has shell"), (["cut"], "not the words")])
+@pytest.mark.parametrize(
+    ("words", "reason"), [(["melt"], "action melt; choose from shell"), (["cut"], "invalid arguments")]
+)
 def test_an_order_that_the_lab_cannot_take_is_refused_by_name(words: list[str], reason: str) -> None:
     with pytest.raises(LabError, match=reason):
         obey(cast("Any", None), words)

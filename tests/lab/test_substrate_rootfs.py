@@ -82,7 +82,7 @@ def test_it_is_built_once_and_then_taken_from_the_cache(recipe: Recipe, cache: P
 
     assert first == second
     assert recipe.runs == 1
-    assert told == ["making the root file system (Debian trixie), once, about half a minute"]
+    assert told == ["building the root file system (Debian trixie); first start only, about 30 s"]
     assert (first / "etc/ssh/sshd_config").read_text() == "conf\n"
     assert leftovers(cache) == []
 
@@ -104,7 +104,7 @@ def test_a_failed_build_says_why_in_one_line_and_leaves_only_its_log(recipe: Rec
     recipe.is_(BAD)
 
     with pytest.raises(
-        LabError, match=r"mmdebstrap failed: E: apt-get update failed: no network \(all of it: "
+        LabError, match=r"mmdebstrap failed: E: apt-get update failed: no network \(full log: "
     ) as caught:
         rootfs.ensure("trixie", cache)
 
@@ -114,7 +114,7 @@ def test_a_failed_build_says_why_in_one_line_and_leaves_only_its_log(recipe: Rec
 
 
 def test_a_missing_program_is_named_with_the_package_that_has_it() -> None:
-    with pytest.raises(LabError, match="no-such-program is missing: install it with `apt install its-package`"):
+    with pytest.raises(LabError, match="no-such-program is not installed. Install it: apt install its-package"):
         host.tool("no-such-program", "its-package")
 
 

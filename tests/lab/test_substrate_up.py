@@ -65,7 +65,7 @@ def test_a_command_that_takes_too_long_is_killed(lab: Lab) -> None:
 
 
 def test_an_unknown_node_is_refused_with_the_names_there_are(lab: Lab) -> None:
-    with pytest.raises(LabError, match=r"no node 'pve9': it has pve01, pve02, pve03"):
+    with pytest.raises(LabError, match=r"no node 'pve9'; its nodes are pve01, pve02, pve03"):
         lab.exec("pve9", ["true"])
 
 
