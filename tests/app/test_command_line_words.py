@@ -40,6 +40,38 @@ def test_words_stand_for_options(typed: str, taken: str) -> None:
     assert put(typed) == taken
 
 
+@pytest.mark.parametrize(
+    ("typed", "taken"),
+    [
+        ("status", "cluster.status"),
+        ("--json status --wide", "cluster.status --json --wide"),
+        ("-o json cluster status", "cluster.status -o json"),
+        ("cluster -H pve01 status", "cluster.status -H pve01"),
+        ("--dry-run node reboot pve01", "node.reboot --node pve01 --dry-run"),
+        ("--to status cluster join pve04", "cluster.join --node pve04 --to status"),
+        ("--to ha cluster join pve04", "cluster.join --node pve04 --to ha"),
+        ("replication run 100-0", "replication.run --job 100-0"),
+        ("node power pve02 status", "node.power --node pve02 --action status"),
+        ("guest migrate ha status", "guest.migrate --guests ha --to status"),
+        ("nope status", "nope status"),
+    ],
+)
+def test_the_first_task_may_be_two_words_and_follow_its_options(typed: str, taken: str) -> None:
+    assert put(typed) == taken
+
+
+def test_every_task_can_be_typed_as_two_words() -> None:
+    assert [name for name in ns.task_names if put(name.replace(".", " ")) != name] == []
+
+
+def test_dry_run_is_a_name_of_every_plan_option() -> None:
+    options = {name: {option.name: option.names for option in ns[name].get_arguments()} for name in ns.task_names}
+    with_plan = {name for name, found in options.items() if "plan" in found}
+
+    assert with_plan >= {name for name in ns.task_names if ns[name].changes} | {"node.install", "cluster.discover"}
+    assert {options[name]["plan"] for name in with_plan} == {("plan", "dry-run")}
+
+
 def test_a_task_begins_where_the_one_before_needs_no_word() -> None:
     assert put("node.prepare pve01 pve02 cluster.status --json") == (
         "node.prepare --node pve01,pve02 cluster.status --json"
@@ -72,9 +104,9 @@ def test_what_is_said_twice_may_agree(typed: str) -> None:
 @pytest.mark.parametrize(
     ("typed", "says"),
     [
-        ("guest.failover pve02 --lost pve03", "guest.failover: --lost says pve03, and the word beside it pve02"),
-        ("guest.migrate 100 pve03 --to=pve02", "guest.migrate: --to says pve02, and the word beside it pve03"),
-        ("cluster.join pve04 --node pve05", "cluster.join: --node says pve05, and the word beside it pve04"),
+        ("guest.failover pve02 --lost pve03", "guest.failover: the argument pve02 conflicts with --lost pve03"),
+        ("guest.migrate 100 pve03 --to=pve02", "guest.migrate: the argument pve03 conflicts with --to pve02"),
+        ("cluster.join pve04 --node pve05", "cluster.join: the argument pve04 conflicts with --node pve05"),
     ],
 )
 def test_else_it_is_refused(typed: str, says: str) -> None:

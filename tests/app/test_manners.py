@@ -84,7 +84,7 @@ def test_manners(command: Command, task: str) -> None:
         assert [line for line in helped.out.splitlines() if len(line) > 80] == []
 
     misspelt = command(task, "--jsn")
-    assert (misspelt.exit, first_line(misspelt)) == (1, "No idea what '--jsn' is! Did you mean --json?")
+    assert (misspelt.exit, misspelt.err) == (1, f"error: {task} has no option --jsn\n  hint: did you mean --json?\n")
 
     alone = command(task, columns=200)
     assert (alone.exit, first_line(alone) != "") == (CODES[task], True)

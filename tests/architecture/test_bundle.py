@@ -83,6 +83,7 @@ def test_it_holds_python_alone_and_nothing_for_ssh(bundle: Path) -> None:
         ("cluster.nodes", "--replay", str(RECORDING)),
         ("cluster.nodes", "--replay", str(RECORDING), "--json"),
         ("cluster.status", "--replay", str(RECORDING)),
+        ("status", "--replay", str(RECORDING)),
         ("explain", "NOD-E-0001"),
     ],
     ids=" ".join,
@@ -95,17 +96,18 @@ def test_it_says_and_returns_what_fab_does_in_a_checkout(bundle: Path, typed: tu
     code, out, err = ran(bundle, *typed)
 
     assert code == theirs.returncode
-    assert (out + err).split() == (theirs.stdout + theirs.stderr).replace("fab", "pvefleet").split()
+    assert (out + err).split() == (theirs.stdout + theirs.stderr).replace("fab ", f"python3 {bundle} ").split()
 
 
 def test_its_help_names_its_options_and_its_tasks(bundle: Path) -> None:
     code, out, err = ran(bundle, "--help")
     assert (code, err) == (0, "")
-    assert "--hosts" in out
+    assert {"--hosts", "--alone", "snapshot"} <= set(out.split())
+    assert not {"demo", "lab"} & set(out.split())
 
-    code, out, err = ran(bundle, "cluster.status", "--help")
+    code, out, err = ran(bundle, "cluster", "status", "--help")
     assert (code, err) == (0, "")
-    assert out.startswith("Usage: pvefleet cluster.status")
+    assert out.startswith(f"Usage: python3 {bundle} cluster.status")
 
     code, out, err = ran(bundle, "--list", "cluster")
     assert (code, err) == (0, "")
@@ -128,7 +130,7 @@ def test_on_a_machine_that_is_no_node_it_says_so(bundle: Path) -> None:
     code, out, err = ran(bundle, "cluster.status")
 
     assert (code, out) == (2, "")
-    assert "this machine is none" in err
+    assert "this host is not a Proxmox VE node" in err
 
 
 def test_a_python_that_is_too_old_gets_one_line(bundle: Path) -> None:
@@ -139,15 +141,15 @@ def test_a_python_that_is_too_old_gets_one_line(bundle: Path) -> None:
     code, out, err = ran(bundle, "cluster.status", python=old)
 
     assert (code, out, err.count("\n")) == (2, "", 1)
-    assert err.startswith("error: pvefleet needs Python 3.11 or newer, and this is 3.10")
+    assert err.startswith("error: pvefleet requires Python 3.11 or newer, but this is 3.10")
 
 
 def test_half_of_it_says_so_and_is_put_on_no_node(bundle: Path, tmp_path: Path) -> None:
     half = tmp_path / "pvefleet.pyz"
     half.write_bytes(bundle.read_bytes()[:1_000_000])
 
-    assert "This file is cut off" in ran(half, "cluster.status")[2]
-    with pytest.raises(UsageError, match="not all of it"):
+    assert "This file is truncated" in ran(half, "cluster.status")[2]
+    with pytest.raises(UsageError, match="is truncated"):
         single_file.read(half)
     assert single_file.read(bundle) == bundle.read_bytes()
 

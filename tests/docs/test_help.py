@@ -18,8 +18,8 @@ def test_every_task_fits_on_a_line() -> None:
 
 
 def test_no_line_of_a_task_is_wider_than_a_terminal() -> None:
-    """Invoke sets them two columns in, and an installed command has a longer name."""
-    texts = {name: (inspect.getdoc(ns[name]) or "").replace("fab ", "pvefleet ") for name in ns.task_names}
+    """The help page indents them by two columns."""
+    texts = {name: (inspect.getdoc(ns[name]) or "") for name in ns.task_names}
     lines = {name: text.splitlines() for name, text in texts.items()}
 
     assert [(name, line) for name, some in lines.items() for line in some if len(line) > WIDTH - 2] == []

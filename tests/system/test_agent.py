@@ -62,7 +62,7 @@ def test_the_boxes_go_on_without_the_node_that_wrote_them_and_tell_of_it(operato
         (knew,) = (one for one in found if one["code"] == "AGT-I-0001")
         assert " ago pve01 had 2 guests, 2 running" in knew["message"]
         assert knew["evidence"] == ["100 web01: running", "103 dns01: running"]
-    then = operator.fab(*knew["fix"].partition(": fab ")[2].split(), "--json")
+    then = operator.fab(*knew["commands"][0].split()[1:], "--json")
     assert [row["state"] for row in then.document["guests"] if row["node"] == "pve01"] == ["running"] * 2
     assert ("NOD-E-0001", "pve01") in typed(
         lab, "pve03", "pvefleet", "cluster.status", "--offline", FOLDER, "--json"
@@ -99,7 +99,7 @@ def test_an_operators_key_stays_and_that_of_a_node_which_has_left_goes(operator:
 @pytest.mark.parametrize(
     ("spoil", "mend", "said"),
     [
-        ("mv /usr/bin/python3 /root", "mv /root/python3 /usr/bin", "it has no python3"),
+        ("mv /usr/bin/python3 /root", "mv /root/python3 /usr/bin", "python3 is not installed"),
         ("mount -t tmpfs -o size=1m full /usr/local/sbin", "umount /usr/local/sbin", "No space left on device"),
     ],
     ids=["no python3", "a full disk"],

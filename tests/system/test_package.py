@@ -63,7 +63,7 @@ def test_it_shows_the_cluster_of_the_hosts_toml_in_the_current_folder(
 def test_the_acceptance_suite_is_there_and_asks_for_its_library(python: Path, inventory: Path) -> None:
     without = ran(python, inventory, "cluster.preflight", "--with-testinfra")
     assert without.returncode == 2
-    assert "[acceptance]" in without.stderr
+    assert "pipx inject pvefleet pytest-testinfra" in without.stderr
 
     pip("--python", python, "install", "pvefleet[acceptance]")
     suite = ran(python, inventory, "cluster.preflight", "--with-testinfra", "--json")
@@ -90,7 +90,8 @@ def test_with_its_extra_it_has_the_demo_and_the_lab(python: Path, tmp_path: Path
     end()
     home = tmp_path / "none"
     without = ran(python, home, "demo")
-    assert (without.returncode, without.stderr.count("\n"), "[lab]" in without.stderr) == (3, 1, True)
+    assert (without.returncode, without.stderr.count("\n")) == (3, 1)
+    assert "pipx inject pvefleet mfusepy" in without.stderr
 
     pip("--python", python, "install", "pvefleet[lab]")
     told = ran(python, home, "demo")
