@@ -22,7 +22,7 @@ HEAD = "Volid Format Type Size VMID\n"
 
 def drilled(world: FailoverWorld, rpo: float | None = None, rto: float | None = None, **proofs: Proof) -> DrillReport:
     report = drill(world.facts(*READS), "pve02", Objectives(rpo, rto), dict.fromkeys([200], *proofs.values()))
-    assert not any(objection(one.fix) for one in report.findings)
+    assert not any(objection(one) for one in report.findings)
     return report
 
 

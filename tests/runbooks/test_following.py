@@ -94,7 +94,7 @@ def test_it_goes_by_what_is_observed_and_keeps_who_did_what() -> None:
     assert room.follow(MENDS) is RunState.DONE
     assert room.given == ["-broken", "+mended", "+started"]
     assert [phase for phase, _ in room.said().values()] == ["done", "done", "skipped", "skipped", "done"]
-    assert (room.said()["2"][1], room.said()["5"][1]) == ("ticked off by ops@desk", "ops@desk said yes")
+    assert (room.said()["2"][1], room.said()["5"][1]) == ("marked as done by ops@desk", "approved by ops@desk")
 
 
 def test_killed_at_any_moment_it_ends_alike() -> None:
@@ -125,8 +125,8 @@ def test_without_a_person_it_pauses_for_each_of_their_steps_alone() -> None:
 
     assert (room.follow(MENDS), room.said()["2"]) == (RunState.PAUSED, ("paused", "it waits for: 2 done"))
     assert (room.follow(MENDS, "5 done"), room.said()["2"][0]) == (RunState.PAUSED, "paused")
-    assert (room.follow(MENDS, "2 done"), room.said()["5"]) == (RunState.PAUSED, ("paused", "it waits for: 5 yes"))
-    assert (room.follow(MENDS, "5 no"), room.said()["5"]) == (RunState.DONE, ("skipped", "ops@desk said no"))
+    assert (room.follow(MENDS, "2Done "), room.said()["5"]) == (RunState.PAUSED, ("paused", "it waits for: 5 yes"))
+    assert (room.follow(MENDS, "5 no"), room.said()["5"]) == (RunState.DONE, ("skipped", "declined by ops@desk"))
     assert "+started" not in room.given
 
 

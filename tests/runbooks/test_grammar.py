@@ -54,22 +54,22 @@ def test_the_manual_names_every_condition_and_value() -> None:
 @pytest.mark.parametrize(
     ("body", "said"),
     [
-        ("", "line 1: it has one title"),
-        ("## a\n# Another\n", "line 8: it has one title"),
-        ("- human: go\n## a\n", "line 6: commands and conditions stand in steps"),
-        ("## a\n- befor: quorum(nodes)\n", "line 8: a step has no befor: did you mean before?"),
-        ("## a\n- Before: quorum(nodes)\n", "line 8: a step has no Before: did you mean before?"),
-        ("## a\n- after:\n", "line 8: nothing stands behind after"),
-        ("## a\n- within: soon\n", "line 8: within takes seconds"),
-        ("## a\n- ask: a?\n- ask: b?\n", "line 9: a step has only one of these"),
-        ("## a\n```bash\nreboot\n```\n", "line 8: a block is ```sh"),
-        ("## a\n\n    reboot\n", "line 9: a block is ```sh"),
-        ("## a\n```sh\nreboot\n```\n", "line 9: a block of sh has commands of this tool"),
-        ("## a\n```console\nreboot\n```\n", "line 9: a native command stands behind its node"),
-        ("## a\n- human: go\n```sh\nfab run.list\n```\n", "by a person or by a command of ours"),
-        ("## a\n- before: nodes\n", "is no condition"),
+        ("", "line 1: a runbook must have one title"),
+        ("## a\n# Another\n", "line 8: a runbook must have one title"),
+        ("- human: go\n## a\n", "line 6: commands and conditions must be inside a step"),
+        ("## a\n- befor: quorum(nodes)\n", "line 8: unknown step item befor; did you mean before?"),
+        ("## a\n- Before: quorum(nodes)\n", "line 8: unknown step item Before; did you mean before?"),
+        ("## a\n- after:\n", "line 8: step item after has no value"),
+        ("## a\n- within: soon\n", "line 8: within: expected a number of seconds"),
+        ("## a\n- ask: a?\n- ask: b?\n", "line 9: this item or block may occur only once"),
+        ("## a\n```bash\nreboot\n```\n", "line 8: a code block must be ```sh"),
+        ("## a\n\n    reboot\n", "line 9: a code block must be ```sh"),
+        ("## a\n```sh\nreboot\n```\n", "line 9: an sh block contains only pvefleet commands"),
+        ("## a\n```console\nreboot\n```\n", "line 9: a native command must start with its node"),
+        ("## a\n- human: go\n```sh\nfab run.list\n```\n", "both a human: item and an sh block"),
+        ("## a\n- before: nodes\n", "is not a condition"),
         ("## a\n- if: nodse\n", "line 8: 'nodse' is undefined"),
-        ("## a\n- each: nodes\n", "line 8: each takes a name"),
+        ("## a\n- each: nodes\n", "line 8: each: expected NAME in LIST"),
         ("## a\n{% if %}\n", "line 8: "),
         ("## {{ nodes.__class__.__mro__ }}\n", "unsafe"),
     ],
@@ -85,11 +85,11 @@ def test_a_mistake_is_told_with_its_line(body: str, said: str) -> None:
 @pytest.mark.parametrize(
     ("front", "said"),
     [
-        ("fit = []\n", "line 5: fit: there is no such key: did you mean fits?"),
-        ('fits = "NOD"\n', "line 5: fits: it takes a list"),
-        ("next =\n", "line 5: the front matter is not TOML"),
-        ('[parameters.a]\nis = "nod"\nabout = "x"\n', "a parameter is no nod: did you mean node?"),
-        ("[parameters.a]\n", "about: it is missing"),
+        ("fit = []\n", "line 5: fit: unknown key; did you mean fits?"),
+        ('fits = "NOD"\n', "line 5: fits: expected a list"),
+        ("next =\n", "line 5: the front matter is not valid TOML"),
+        ('[parameters.a]\nis = "nod"\nabout = "x"\n', "unknown parameter type nod; did you mean node?"),
+        ("[parameters.a]\n", "about: this key is required"),
     ],
 )
 def test_so_is_one_in_the_front_matter(front: str, said: str) -> None:
@@ -149,7 +149,7 @@ def test_a_value_begins_no_other_command() -> None:
 
 
 @pytest.mark.parametrize(
-    ("setting", "said"), [({"node": "pve2"}, "no node that was seen"), ({"nod": "pve02"}, "has no parameter nod")]
+    ("setting", "said"), [({"node": "pve2"}, "no such node was found"), ({"nod": "pve02"}, "has no parameter nod")]
 )
 def test_what_is_set_has_to_exist(setting: dict[str, str], said: str) -> None:
     with pytest.raises(UsageError, match=said):

@@ -97,7 +97,7 @@ def test_status_and_power_on_warn_while_the_data_would_be_overwritten(
 
     assert ("FOV-W-0020" in [finding.code for finding in refusals]) is overwrites
     assert (
-        status_warnings(world) == ["powering pve02 on would overwrite the unreplicated data of guest 300"] * overwrites
+        status_warnings(world) == ["powering on pve02 would overwrite the unreplicated data of guest 300"] * overwrites
     )
 
 
@@ -163,5 +163,5 @@ def test_salvage_does_not_report_nothing_to_do_when_a_source_timed_out(source: s
     for node in world.nodes.values():
         node.overrides[source] = (124, "", "")
 
-    with pytest.raises(Refused, match=r"was not read|gave its copy"):
+    with pytest.raises(Refused, match=r"could not be read"):
         Salvage("pve02").premise(world.facts(*Salvage.reads))

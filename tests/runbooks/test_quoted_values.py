@@ -107,7 +107,7 @@ def test_an_ordinary_value_inside_quotes_keeps_working(template: str, value: str
 def test_lint_reports_a_value_inside_quotes(body: str, front: str, line: int) -> None:
     (mistake,) = lint(body, front)
 
-    assert mistake.startswith(f"own.md: line {line}: a value stands inside quotes")
+    assert mistake.startswith(f"own.md: line {line}: a template value is inside quotes")
 
 
 def test_lint_accepts_a_value_beside_quotes() -> None:

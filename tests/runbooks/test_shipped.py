@@ -141,9 +141,9 @@ def test_lint_finds_what_does_not_exist_and_what_a_translation_does_otherwise(co
     ran = command("runbook.lint", "own")
 
     assert ran.exit == 5
-    for mistake in ("did you mean cluster.status?", "--jsn", "no node pve09", "no node pve07", "no finding NOD-E-9999"):
+    for mistake in ("did you mean cluster.status?", "--jsn", "no node pve09", "no node pve07", "code NOD-E-9999"):
         assert mistake in ran.out
-    assert "own.fr.md: line 8: other commands or conditions than in own.md" in ran.out
+    assert "own.fr.md: line 8: the commands or conditions differ from own.md" in ran.out
 
 
 def test_ones_own_takes_the_place_of_a_shipped_one_and_a_broken_one_hides_no_other(
@@ -166,9 +166,9 @@ def test_it_prints_while_no_node_answers_and_runs_nothing(command: Command) -> N
     ran = command("runbook.run", "lost-node", "--set", "node=pve02", "--yes")
 
     assert (printed.exit, printed.out.count("\n# No quorum on pve0")) == (0, 2)
-    assert "by hosts.toml alone" in printed.out
+    assert "based on hosts.toml only" in printed.out
     assert ran.exit == 3
-    assert "nothing was changed: not seen whether pve01 has quorum" in " ".join(ran.err.split())
+    assert "no changes were made: could not check whether pve01 has quorum" in " ".join(ran.err.split())
 
 
 @pytest.mark.parametrize("task", ["run.report", "runbook.drill", "cluster.status"])
@@ -184,4 +184,4 @@ def test_a_page_from_a_black_box_goes_by_the_jobs_and_says_so(command: Command) 
     page = command("runbook.print", "lost-node", "--set", "node=pve03", "--offline", str(box)).out
 
     assert "&& mv -n /etc/pve/nodes/pve03/lxc/105.conf /etc/pve/nodes/pve01/lxc/105.conf" in page
-    assert "Pools not read: pve01, pve02, pve03." in page
+    assert "Could not read the ZFS pools of pve01, pve02, pve03." in page

@@ -82,7 +82,7 @@ def test_an_accepted_timeout_does_not_move_a_guest_whose_disk_cannot_be_elsewher
 def test_a_source_that_protects_data_cannot_be_accepted() -> None:
     fleet = fleet_of(timing_out("replication-cfg"))
 
-    with pytest.raises(UsageError, match="cannot be accepted"):
+    with pytest.raises(UsageError, match="cannot be overridden with --accept"):
         show(fleet, "lost-node", settings=NODE, language="en", accept=["RBK-E-0002=in a hurry"])
 
 

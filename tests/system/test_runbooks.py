@@ -38,10 +38,9 @@ def test_a_lost_node_by_two_people_and_as_the_drill_has_said(operator: Operator,
         ) as running,
     ):
         try:
-            assert screen.has("Type 'pve03, lose ", seconds=90), screen.written
-            assert screen.has("other nodes (lab): "), screen.written
-            screen.type(screen.written.rpartition("Type '")[2].partition("'")[0] + "\n")
-            assert screen.has("Type 'done' once it is", seconds=90), screen.written
+            assert screen.has("'pve03, accept data loss' to continue", seconds=90), screen.written
+            screen.type("PVE03,accept data loss\n")
+            assert screen.has("Type 'done' when finished", seconds=90), screen.written
         finally:
             running.kill()
 
@@ -63,7 +62,7 @@ def test_a_lost_node_by_two_people_and_as_the_drill_has_said(operator: Operator,
     report = operator.change(tmp_path / "two", "run.resume", runs["runbook.run"], "--confirm", "4 done")
 
     assert {one["phase"] for one in report["steps"]} == {"done"}
-    assert report["steps"][3]["why"].startswith("ticked off by ")
+    assert report["steps"][3]["why"].startswith("marked as done by ")
     assert "running" in shell(lab, "pve03", "pct status 105")
     timeline = operator.fab("run.report", report["id"], "--json", **second).document
     assert [one["members"] for one in timeline["quorum"][0]["spells"]] == [2, 3]
