@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from pvefleet.cluster.run import PASSED, SKIPPED, RunState
+from pvefleet.core.confirmation import same_confirmation
 from pvefleet.engine.drive import Phase
 from pvefleet.engine.journal import Entry, awaiting
 from pvefleet.runbooks.filled import Condition, FilledStep
@@ -102,7 +103,7 @@ class Follower:
     def _step(self, step: FilledStep) -> Outcome:
         phases = [one.phase for one in self.past if one.step == step.id]
         begun, given = Phase.INTENT in phases, phases.count(Phase.RESULT)
-        ticked = self.confirm == f"{step.id} done"
+        ticked = self._confirmed(step, "done")
         if not begun and not ticked and (skipped := self._skipped(step)):
             return skipped
         self.around.show(step)
@@ -121,6 +122,9 @@ class Follower:
             return Outcome(Phase.STUCK, unmet.why)
         return ended
 
+    def _confirmed(self, step: FilledStep, answer: str) -> bool:
+        return same_confirmation(self.confirm, f"{step.id} {answer}")
+
     def _skipped(self, step: FilledStep) -> Outcome | None:
         """Return why a step is left out. What was not seen is no reason for that, nor for taking it."""
         if step.follows and self._last.get(step.follows) != Phase.DONE:
@@ -130,8 +134,8 @@ class Follower:
         return Outcome(Phase.REFUSED, unmet.why) if unmet.unseen else Outcome(SKIPPED, f"needed only if {unmet.words}")
 
     def _asked(self, step: FilledStep) -> Outcome | None:
-        answer = {f"{step.id} yes": True, f"{step.id} no": False}.get(self.confirm)
-        if answer is None:
+        answer: bool | None = self._confirmed(step, "yes")
+        if not answer and not self._confirmed(step, "no"):
             answer = self.around.decide(step.ask)
         if answer is None:
             return Outcome(Phase.PAUSED, awaiting(f"{step.id} yes"))
@@ -142,7 +146,7 @@ class Follower:
             if ticked or self.around.tick(step):
                 return Outcome(Phase.DONE, f"marked as done by {self.around.who}")
             return Outcome(Phase.PAUSED, awaiting(f"{step.id} done"))
-        confirm = "" if self.confirm == f"{step.id} yes" else self.confirm
+        confirm = "" if self._confirmed(step, "yes") else self.confirm
         for number in range(given, len(step.ours or step.native)):
             ended = self.around.give(step, number, confirm)
             if ended.phase != Phase.DONE:

@@ -51,7 +51,7 @@ def _answers(path: Path) -> Any:
 
 
 def _ha_answers(path: Path) -> Any:
-    return asdict(answers_of(fleet_of(World(3)), str(path), HaAnswers, page="docs/ha.md"))
+    return asdict(answers_of(fleet_of(World(3)), str(path), HaAnswers, example=""))
 
 
 def _rehearsals(path: Path) -> Any:

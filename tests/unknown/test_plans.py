@@ -40,7 +40,7 @@ def planned(change: Change, site: Site, *accepts: Accept) -> Result:
 def is_honest(result: Result, complete: Result) -> bool:
     if result.content == complete.content:
         return True
-    says_unknown = names_an_unread_source(result.findings) or re.search("timed out|not read", result.error)
+    says_unknown = names_an_unread_source(result.findings) or re.search("timed out|could not be read", result.error)
     return result.exit_code == ExitCode.REFUSED and bool(says_unknown)
 
 
@@ -98,4 +98,4 @@ def test_a_failover_without_the_replication_jobs_cannot_be_accepted(tmp_path: Pa
     accepted = with_timeout("guest.failover", timeout, tmp_path / "b", timeouts, Accept("OUT-E-0005", "", "hurry"))
 
     assert (refused.exit_code, codes(refused)) == (ExitCode.REFUSED, ["OUT-E-0005"])
-    assert accepted.error == "OUT-E-0005 cannot be accepted"
+    assert accepted.error == "OUT-E-0005 cannot be overridden with --accept"

@@ -35,7 +35,7 @@ PARAMETERS = {ParameterKind.NODE: "pve02", ParameterKind.GUEST: "120", Parameter
 """Other parameters get the value of a rehearsal."""
 REPORTS = sorted(name for name in ns.task_names if ns[name].reads and name not in OTHER_SOURCES | PER_RUNBOOK)
 RUNBOOKS = sorted(path.stem for path in (Path(__file__).parents[2] / "runbooks").glob("*.md") if "." not in path.stem)
-UNREAD = re.compile(r"(did|does) not answer|not (read|seen)|could not read|is unknown|no other node could tell")
+UNREAD = re.compile(r"did not respond|unresponsive|timed out|could not (be )?(read|list|determine)|is unknown")
 """A finding that appears only because of a timeout must state the timeout, and not a conclusion from it."""
 on_both_clusters = pytest.mark.parametrize("dead_node", [False, True], ids=["healthy", "dead node"])
 
