@@ -326,7 +326,7 @@ class _Sorter:
         elif all(other.obstacles for other in fits.values()):
             self._stay(guest, next(iter(fits.values())).why, (), settings)
         else:
-            why = f"HA would migrate the guest to {outcome.target}, but {fit.why}"
+            why = f"HA would choose {outcome.target} as the target, which is not possible: {fit.why}"
             self._stay(guest, why, self.unread.scheduling, settings)
 
     def _fits(self, guest: Guest) -> dict[str, Fit]:

@@ -17,6 +17,7 @@ from pvefleet.failover.destination import MigrationMode, destination
 from pvefleet.findings.drain import MIGRATION_WOULD_FAIL
 from pvefleet.guests.downtime import impact_line, migration_impact
 from pvefleet.guests.guest_inventory import guest_inventory
+from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.move_order import MIGRATE, RELOCATE, MoveOrder, Premise
 
 _WHILE_OFF = (
@@ -73,7 +74,9 @@ class _MoveGuest(Procedure[Premise]):
         if self.verb == MIGRATE:
             lines = migration_impact(guests)
         else:
-            lines = impact_line("down until restarted on the target", (guest for guest in guests if guest.running))
+            running = [guest for guest in guests if guest.running]
+            lines = impact_line("down until restarted on the target", running)
+            lines += (shutdown_warning(guest.sid for guest in running),) if running else ()
         return lines or impact_line("no downtime (already stopped)", guests)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:

@@ -49,7 +49,7 @@ timeout 5 rmdir {CLUSTER_LOCK}
 
 
 # Who sees the last node go off can tell no other one: it has the run's end in its own journal.
-_END = Entry(0, 10**6, "AT", "", RunState.DONE, "all nodes powered off").line.replace(":0,", ":'$epoch',", 1)
+_END = Entry(0, 10**6, "AT", "", RunState.DONE, "the last node went off").line.replace(":0,", ":'$epoch',", 1)
 _CLOSE = f"""\
 IFS='\t' read -r run epoch _ <{BASE}/lease || exit 0
 echo '{_END}' | sed "s/AT/$(date -u +%FT%TZ)/" >>"{BASE}/runs/$run/journal"

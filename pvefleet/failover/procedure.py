@@ -197,7 +197,8 @@ class Failover(Procedure[Premise]):
         if any(one.start for one in premise.going):
             lines.append("to check that a guest has booted, run on its node: qm agent VMID ping, or pct exec VMID true")
         if premise.staying:
-            lines.append(f"not failed over and still down on {lost}: {takeover.numbers(premise.staying)}")
+            staying = takeover.numbers(premise.staying)
+            lines.append(f"left on {lost} and down, unless recovered by HA: {staying}")
         if premise.forced:
             lines.append(
                 f"expected votes were lowered manually, so the copy of /etc/pve on {lost} could overwrite the "
