@@ -43,7 +43,7 @@ def test_the_plan_names_a_guest_whose_onboot_cannot_be_cleared(tmp_path: Path) -
     planned = plan(with_stopped_ha_vm(tmp_path, "disabled", "lock: backup\n"), SHUTDOWN)
 
     assert planned.refusals == ()
-    assert "may start with pve03" in {row.guest: row.why for row in planned.guests}[105]
+    assert "may start when pve03 boots" in {row.guest: row.why for row in planned.guests}[105]
 
 
 def test_cluster_start_names_an_ha_guest_that_ends_in_error(tmp_path: Path) -> None:
@@ -88,4 +88,4 @@ def test_the_plan_to_arm_ha_names_a_running_vm_that_ha_will_force_off(tmp_path: 
     stage.disarm("ignore")
     stage.run_guest("pve03", 105)
 
-    assert plan(stage, ArmHa()).summary == "arm HA; HA shuts down VM 105 (HA forces a VM off after 60 s)"
+    assert plan(stage, ArmHa()).summary == "arm HA; HA shuts down VM 105 (HA stops a VM by force after 60 s)"

@@ -162,7 +162,7 @@ def test_an_osd_that_does_not_start_again_stops_the_run(stage: DrainStage) -> No
     report = run(stage, Reboot(("pve02", "pve03")))
 
     assert report.state is RunState.STUCK
-    assert "down in Ceph: osd." in next(one.why for one in report.steps if one.phase == "stuck")
+    assert "Ceph OSDs are down: osd." in next(one.why for one in report.steps if one.phase == "stuck")
     assert sorted(stage.world.boots.values()) == [1, 1, 2]  # type: ignore[attr-defined]
 
 
@@ -184,7 +184,7 @@ def test_what_ceph_says_against_it_nobody_can_accept(stage: DrainStage) -> None:
     ceph(stage).min_size = 3
 
     assert plan(stage, Reboot(("pve02",))).refusals == ("CEP-E-0001:pve02",)
-    with pytest.raises(UsageError, match="cannot be accepted"):
+    with pytest.raises(UsageError, match="cannot be overridden with --accept"):
         planning.plan(Reboot(("pve02",)), stage.process("one").site().observe(Reboot.reads), [NO])
 
 
@@ -221,7 +221,7 @@ def test_after_a_shutdown_noout_is_told_until_it_is_taken_back(stage: DrainStage
 
     assert report.state is RunState.DONE, report.steps
     (note,) = report.notes
-    assert "noout is still set in Ceph, by node.shutdown pve02" in note
+    assert "noout flag is still set (set by node.shutdown pve02)" in note
     assert "ceph osd unset noout" in note
 
     stage.boots_again("pve02")

@@ -75,10 +75,10 @@ def test_everything_that_runs_leaves_and_comes_back(stage: DrainStage) -> None:
 
 
 KEPT = {
-    "a device": ("hostpci0: 0000:01:00.0\n", "hostpci0 is a device of its own node"),
-    "an ISO": ("ide2: local:iso/a.iso,media=cdrom\n", "ide2 holds an ISO of its own node"),
-    "a backup": ("lock: backup\n", "it is locked (backup)"),
-    "no room": (f"memory: {2**20}\n", "no room on pve01"),
+    "a device": ("hostpci0: 0000:01:00.0\n", "hostpci0 is a passed-through host device"),
+    "an ISO": ("ide2: local:iso/a.iso,media=cdrom\n", "ide2 holds an ISO image on local storage"),
+    "a backup": ("lock: backup\n", "the guest is locked (backup)"),
+    "no room": (f"memory: {2**20}\n", "not enough capacity on pve01"),
 }
 
 
@@ -132,14 +132,14 @@ def test_a_machine_with_the_nodes_own_processor_goes_to_its_like_alone(stage: Dr
 
     stage.world.models["pve03"] = "Xeon 2"  # type: ignore[attr-defined]
     (row,) = [one for one in plan(stage, Drain("pve02")).guests if one.guest == 105]
-    assert row.why == "cpu: host, and pve01 has another processor: Xeon 2, not Xeon 1"
+    assert row.why == "the VM has CPU type host, and pve01 has a different CPU: Xeon 2 instead of Xeon 1"
 
 
 def test_a_guest_that_a_strict_rule_holds_cannot_leave(stage: DrainStage) -> None:
     stage.cluster.node_affinity("here", "vm:103", "pve02", strict=True)
 
     (row,) = [one for one in plan(stage, Drain("pve02")).guests if one.guest == 103]
-    assert row.why == "it may be on pve02 alone (rule here)"
+    assert row.why == "a strict HA rule or group allows only pve02 (rule here)"
 
 
 def test_guests_that_are_kept_apart_need_a_node_each(stage: DrainStage) -> None:
@@ -149,7 +149,7 @@ def test_guests_that_are_kept_apart_need_a_node_each(stage: DrainStage) -> None:
     stage.cluster.resource_affinity("apart", "negative", "vm:103,vm:120,vm:121")
 
     (row,) = [one for one in plan(stage, Drain("pve02")).guests if one.guest == 103]
-    assert row.why == "it is kept apart: vm:120 is on pve01, vm:121 is on pve03 (rule apart)"
+    assert row.why == "a resource affinity rule keeps vm:103 apart from vm:120 on pve01, vm:121 on pve03 (rule apart)"
 
 
 def test_what_ha_will_need_is_left_free(stage: DrainStage) -> None:
@@ -179,9 +179,11 @@ def test_where_ha_would_fill_a_small_node_it_is_said_what_would_help(stage: Drai
     refused = plan(stage, Drain("pve02"))
 
     (row,) = [one for one in refused.guests if one.guest == 105]
-    assert row.why.startswith("HA would take it to pve03: no room on pve03")
+    assert row.why.startswith(
+        "HA would choose pve03 as the target, which is not possible: not enough capacity on pve03"
+    )
     (finding,) = refused.refusing
-    assert finding.evidence == ("HA goes by the number of guests alone; with crs: ha=static 105 could leave",)
+    assert finding.evidence == ("the basic HA scheduler only counts guests; with crs: ha=static, HA could place 105",)
 
     stage.cluster.ha.datacenter = "crs: ha=static\n"
     helped = plan(stage, Drain("pve02"))
@@ -194,7 +196,7 @@ def test_where_ha_goes_by_load_the_plan_names_a_node_and_says_that_it_may_be_ano
     (row,) = [one for one in plan(stage, Drain("pve02")).guests if one.guest == 103]
 
     assert row.target
-    assert row.why == "or to another one: HA goes by the load of the moment"
+    assert row.why == "HA may choose another node, depending on the current load"
 
 
 MOVED = {
@@ -274,7 +276,7 @@ def test_whom_somebody_has_moved_since_stays_there(stage: DrainStage) -> None:
     back = undrained(copies.look(stage.process("later").site()).runs, "pve02")
 
     rows = {one.guest: (one.target, one.why) for one in plan(stage, back).guests}
-    assert rows == {100: ("", "somebody has moved it to pve03 since"), 102: ("pve02", ""), 103: ("pve02", "")}
+    assert rows == {100: ("", "the guest was moved to pve03 after the drain"), 102: ("pve02", ""), 103: ("pve02", "")}
 
 
 def test_a_second_undrain_has_nothing_left_to_bring_back(stage: DrainStage) -> None:
@@ -292,7 +294,9 @@ def test_maintenance_that_somebody_ends_meanwhile_is_told(stage: DrainStage) -> 
     report = run(stage, Drain("pve02"))
 
     assert report.state is RunState.PARTLY
-    assert {one.id: one.why for one in report.steps}["left/pve02"] == "somebody has ended the maintenance of pve02"
+    assert {one.id: one.why for one in report.steps}[
+        "left/pve02"
+    ] == "maintenance mode on pve02 was disabled outside this run"
     assert running(stage)[100] != "pve02", "the others have left all the same"
 
 

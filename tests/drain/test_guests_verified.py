@@ -93,7 +93,7 @@ def test_the_plan_refuses_a_later_turn_that_a_guest_without_failback_overfills(t
     planned = plan(stage, Reboot(("pve02", "pve01")))
 
     assert planned.refusals == ("DRN-E-0001:pve01",)
-    assert "no room on pve03" in planned.guests[-1].why
+    assert "not enough capacity on pve03" in planned.guests[-1].why
 
 
 def test_capacity_is_checked_again_before_each_node(tmp_path: Path) -> None:
@@ -113,4 +113,4 @@ def test_capacity_is_checked_again_before_each_node(tmp_path: Path) -> None:
 
     assert (running(stage)[110], boots(stage)["pve01"]) == ("pve01", 1)
     assert report.state is RunState.STOPPED
-    assert "no room" in failures(report)
+    assert "not enough capacity" in failures(report)

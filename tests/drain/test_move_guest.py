@@ -126,7 +126,7 @@ def test_a_refusal_is_told_in_the_managers_own_words(tmp_path: Path) -> None:
     report = run(staged(tmp_path, refuses=f"{said}\n"), MigrateGuest("100", "pve03"))
 
     assert report.state is RunState.REFUSED
-    assert report.steps[0].why == f"pve01 said: {said}"
+    assert report.steps[0].why == f"pve01 reported: {said}"
 
 
 def test_a_guest_that_ha_puts_back_has_failed_to_go(tmp_path: Path) -> None:
@@ -178,7 +178,10 @@ def test_who_goes_along_is_said_before(tmp_path: Path) -> None:
     stage.world.resource_affinity("pair", "positive", "vm:100,vm:101")
 
     (found,) = plan(stage, MigrateGuest("100", "pve03")).findings
-    assert (found.code, found.message) == ("DRN-I-0006", "with vm:100 there go vm:101")
+    assert (found.code, found.message) == (
+        "DRN-I-0006",
+        "HA also moves vm:101, which a resource affinity rule keeps together with vm:100",
+    )
 
 
 def test_who_is_in_the_way_is_said_before(tmp_path: Path) -> None:
@@ -189,7 +192,7 @@ def test_who_is_in_the_way_is_said_before(tmp_path: Path) -> None:
 
     refused = plan(stage, MigrateGuest("100", "pve03"))
     assert refused.refusals == ("DRN-E-0007:vm:110",)
-    assert refused.findings[0].message == "vm:110 is on pve03, and apart keeps vm:100 apart from it"
+    assert refused.findings[0].message == "HA rule apart keeps vm:100 apart from vm:110, which is on pve03"
 
 
 def test_a_guest_that_ha_would_move_back_goes_only_if_that_is_accepted(tmp_path: Path) -> None:
@@ -227,7 +230,7 @@ def test_where_it_is_already_nothing_is_done(tmp_path: Path) -> None:
     assert plan(staged(tmp_path), MigrateGuest("100", "pve02")).steps == ()
 
 
-@pytest.mark.parametrize(("guest", "why"), [("102", "102 is not under HA"), ("109", "109 is not under HA")])
+@pytest.mark.parametrize(("guest", "why"), [("102", "102 is not an HA resource"), ("109", "109 is not an HA resource")])
 def test_only_has_own_guests_are_moved_so(tmp_path: Path, guest: str, why: str) -> None:
     with pytest.raises(UsageError, match=why):
         plan(staged(tmp_path), MigrateGuest(guest, "pve03"))
@@ -239,7 +242,7 @@ def test_a_node_in_maintenance_takes_none(tmp_path: Path) -> None:
     stage.world.maintenance("pve03")
 
     assert plan(stage, MigrateGuest("100", "pve03")).refusals == (
-        "HA takes no guest to pve03: it calls that node maintenance",
+        "cannot move vm:100 to pve03: the node's HA state is maintenance",
     )
 
 

@@ -118,8 +118,12 @@ def test_the_plan_says_what_becomes_of_everybody(stage: SiteStage) -> None:
     planned = plan(stage, SHUTDOWN)
 
     assert planned.refusals == ()
-    assert planned.summary == "shut down 5 guests and switch 3 nodes off"
+    assert planned.summary == "shut down 5 guests and power off 3 nodes"
     assert planned.confirmation == "lab"
+    assert planned.impact == (
+        "shut down until cluster.start: VM 100, CT 102, VM 103, VM 104, VM 110",
+        "powered off: pve01, pve02, pve03",
+    )
     assert [one.guest for one in planned.guests] == [102, 103, 104, 100, 110]
     assert planned.steps[0].id == "ha/disarm"
 
@@ -211,7 +215,7 @@ def test_who_was_moved_or_started_since_is_left_alone(stage: SiteStage) -> None:
         102: ("started", ""),
         103: ("started by HA", ""),
         104: ("runs already", ""),
-        110: ("", "somebody has moved it to pve03 since"),
+        110: ("", "the guest was moved to pve03 after the shutdown"),
     }
 
 
@@ -225,7 +229,7 @@ def test_one_guest_that_does_not_start_keeps_no_other(stage: SiteStage) -> None:
 
     assert report.state is RunState.PARTLY
     assert running(stage).keys() == HOME.keys() - {110}
-    assert "VM 110 on pve01 does not start" in report.steps[-1].why
+    assert "VM 110 on pve01 failed to start" in report.steps[-1].why
 
     stage.fails()
     assert run(stage, back(stage, "b"), 3).state is RunState.DONE

@@ -49,7 +49,7 @@ def test_another_machine_waits_for_the_nodes_and_starts_what_ran(
     assert isinstance(report, RunReport)
     assert report.state is RunState.DONE
     assert running(stage) == HOME
-    said = "switch on pve01, pve02, pve03; pve01, pve02, pve03 waited for, 10m at most"
+    said = "power on pve01, pve02, pve03 now; waiting up to 10m for pve01, pve02, pve03"
     assert said in capsys.readouterr().err
 
 
@@ -90,7 +90,7 @@ def test_who_has_a_bmc_is_switched_on_where_the_shutdown_is_known(
     assert report.state is RunState.DONE
     assert (tmp_path / "power").exists() is (where == "one")
     by_hand = "pve01, pve03" if where == "one" else "pve01, pve02, pve03"
-    assert f"switch on {by_hand}; " in capsys.readouterr().err
+    assert f"power on {by_hand} now; " in capsys.readouterr().err
 
 
 def test_the_last_node_knows_that_the_run_is_over(stage: SiteStage, tmp_path: Path) -> None:
@@ -109,7 +109,7 @@ def test_who_does_not_come_is_given_up_after_the_time(stage: SiteStage, tmp_path
     stage.later(60, lambda: stage.switch_on("pve01", "pve02"))
     began = stage.now
 
-    with pytest.raises(Refused, match="no answer from pve03") as refused:
+    with pytest.raises(Refused, match="timed out waiting for pve03") as refused:
         site_command.start(fleet_on(stage, tmp_path / "one"), "5", YES)
 
     assert "--accept SIT-W-0001:pve03=" in refused.value.hint
@@ -120,7 +120,7 @@ def test_a_plan_switches_nothing_on_and_waits_for_nobody(stage: SiteStage, tmp_p
     off(stage, tmp_path / "one")
     began = stage.now
 
-    with pytest.raises(Refused, match="no answer from pve01, pve02, pve03"):
+    with pytest.raises(Refused, match="cannot reach pve01, pve02, pve03"):
         site_command.start(fleet_on(stage, tmp_path / "one"), "30", ChangeOptions(plan=True))
     assert stage.now - began < 60
 
@@ -163,11 +163,11 @@ def test_both_are_about_the_whole_cluster(stage: SiteStage, tmp_path: Path) -> N
     fleet = fleet_on(stage, tmp_path)
     one = replace(fleet, targets=fleet.entries[:1], named=True)
 
-    with pytest.raises(UsageError, match=r"cluster\.shutdown is about the whole cluster"):
+    with pytest.raises(UsageError, match=r"cluster\.shutdown applies to the whole cluster"):
         site_command.shutdown(one, stop_rest=False)
-    with pytest.raises(UsageError, match=r"cluster\.start is about the whole cluster"):
+    with pytest.raises(UsageError, match=r"cluster\.start applies to the whole cluster"):
         site_command.start(one, "5", YES)
-    with pytest.raises(UsageError, match="--wait takes minutes, not 'soon'"):
+    with pytest.raises(UsageError, match="--wait requires a whole number of minutes, not 'soon'"):
         site_command.start(fleet, "soon", YES)
 
 

@@ -102,7 +102,5 @@ def test_a_node_that_falls_silent_before_the_last_look_keeps_all_others_on(tmp_p
     process.at_moment = spoil
     report = runs.start(plan, process.site(), RUN)
 
-    assert [(one.id, one.why) for one in report.steps if one.phase == "refused"] == [
-        ("idle", f"{node} does not answer")
-    ]
+    assert [(one.id, one.why) for one in report.steps if one.phase == "refused"] == [("idle", f"{node} is unreachable")]
     assert not [line for _, line in stage.asked if "poweroff" in line]

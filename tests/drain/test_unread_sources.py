@@ -88,4 +88,4 @@ def test_a_known_obstacle_counts_although_another_source_timed_out() -> None:
 
     verdicts = guest_verdicts(world.facts(*DRAIN.reads), "pve02", DRAIN.wish)
 
-    assert [(guest.vmid, why) for guest, why in verdicts.stops] == [(104, "hostpci0 is a device of its own node")]
+    assert [(guest.vmid, why) for guest, why in verdicts.stops] == [(104, "hostpci0 is a passed-through host device")]

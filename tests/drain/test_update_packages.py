@@ -61,7 +61,7 @@ def test_configuration_files_that_were_kept_are_named(stage: UpdateStage) -> Non
     report = run(stage, ONE)
 
     assert [one for one in report.notes if "vzdump.conf" in one] == [
-        "pve02 keeps its own etc/vzdump.conf; the package's stands beside it as .dpkg-dist"
+        "pve02 kept its modified etc/vzdump.conf; the package's version was saved with the suffix .dpkg-dist"
     ]
 
 
@@ -122,7 +122,9 @@ def test_a_dpkg_that_was_killed_is_told_with_what_mends_it(stage: UpdateStage) -
     again = resumed(stage)
 
     (step,) = [one for one in again.steps if one.id == "upgrade/pve02"]
-    assert step.why.endswith("packages are half installed on pve02: dpkg; on pve02: dpkg --configure -a")
+    assert step.why.endswith(
+        "packages are only partially installed on pve02: dpkg; complete the installation on pve02: dpkg --configure -a"
+    )
     assert boots(stage)["pve02"] == 1
     assert plan(stage, ONE).refusals == ("RBT-E-0005:pve02",)
 
@@ -137,8 +139,10 @@ def test_the_run_whose_dpkg_was_killed_tells_at_once_what_mends_it(stage: Update
 
     (step,) = [one for one in run(stage, ONE).steps if one.phase == "stuck"]
 
-    half_done = "packages are half installed on pve02: dpkg; on pve02: dpkg --configure -a"
-    assert (step.id, step.why) == ("upgrade/pve02", f"pve02: Killed (exit 137); {half_done}")
+    half_done = (
+        "packages are only partially installed on pve02: dpkg; complete the installation on pve02: dpkg --configure -a"
+    )
+    assert (step.id, step.why) == ("upgrade/pve02", f"pve02: Killed (exit status 137); {half_done}")
 
 
 @pytest.mark.parametrize("task", ["package-lists", "upgrade"])

@@ -42,7 +42,7 @@ def test_guests_go_to_their_copies_and_those_without_one_stay(world: FailoverWor
         (100, "pve03", 120, True),
         (101, "pve03", 120, True),
     ]
-    assert why(found) == {102: "no node can take it"}
+    assert why(found) == {102: "no other node can run the guest"}
 
 
 def test_a_run_that_was_cut_takes_the_guest_back_to_what_its_disks_have_in_common(world: FailoverWorld) -> None:
@@ -64,7 +64,7 @@ def test_what_a_node_has_written_itself_before_it_was_away_is_not_taken_back_wit
 
     world.cfg = (world.cfg or "").replace("\ttarget pve03\n", "\ttarget pve03\n\tdisable\n")
 
-    assert why(decided(world)) == {100: "its copy on pve03 was written to"}
+    assert why(decided(world)) == {100: "the replica on pve03 was modified after the last replication"}
 
 
 def test_what_came_after_the_copy_is_named_with_what_mends_it(world: FailoverWorld) -> None:
@@ -76,9 +76,12 @@ def test_what_came_after_the_copy_is_named_with_what_mends_it(world: FailoverWor
     (one,) = decided(world).going
 
     assert one.stale == (
-        "snapshot late came after the copy: qm delsnapshot 100 late --force 1",
-        "snapshot early has lost its memory, and cannot be gone back to: qm delsnapshot 100 early --force 1",
-        "scsi0 was resized after the copy, which is of 4G: qm disk rescan --vmid 100",
+        "snapshot late was taken after the last replication and is not in the replica; delete it: qm delsnapshot 100 "
+        "late --force 1",
+        "snapshot early cannot be rolled back because its RAM state is not in the replica; delete it: qm delsnapshot "
+        "100 early --force 1",
+        "scsi0 was resized after the last replication, and the replica has 4G; update the configuration: qm disk "
+        "rescan --vmid 100",
     )
 
 
@@ -97,9 +100,9 @@ def test_files_that_no_replication_takes_along_are_named_with_what_starts_the_gu
 
     assert guest.start is False
     assert guest.stale == (
-        f"{missing}: provide it there, or remove the option",
-        "cicustom needs local:snippets/user.yaml, which does not exist on pve03: "
-        "provide it there, or remove the option",
+        f"{missing}; provide the file on pve03, or remove the option",
+        "cicustom needs local:snippets/user.yaml, which does not exist on pve03; "
+        "provide the file on pve03, or remove the option",
     )
 
 
@@ -114,7 +117,7 @@ def test_copies_of_different_moments_and_what_follows_no_guest_are_said(world: F
 
     found = {one.code: one for one in failover_findings(facts, Wish("pve02"))}
 
-    assert found["FOV-I-0015"].message == "the copies are up to 840 s apart"
+    assert found["FOV-I-0015"].message == "the guests' replicas differ in age by up to 840 s"
     assert found["FOV-I-0016"].evidence == ("/etc/pve/jobs.cfg, vzdump: nightly: node pve02",)
 
 
@@ -123,7 +126,7 @@ def test_disks_on_shared_storage_that_works_there_lose_nothing(world: FailoverWo
     inactive = "Name Type Status Total Used Available %\nnas nfs inactive 0 0 0 0%\n"
     for name in ("pve01", "pve03"):
         world[name].overrides["room-storages"] = (0, inactive, "")
-    assert why(decided(world)) == {100: "no node can take it"}
+    assert why(decided(world)) == {100: "no other node can run the guest"}
 
     world["pve03"].overrides["room-storages"] = (
         0,
@@ -145,7 +148,9 @@ def test_disks_that_go_on_from_different_moments_keep_it_until_that_is_accepted(
     for name in ("pve01", "pve03"):
         world[name].overrides["room-storages"] = (0, listed, "")
 
-    assert why(decided(world)) == {100: "its copy lacks the last 120 s, and scsi1 on shared storage lacks nothing"}
+    assert why(decided(world)) == {
+        100: "the replicated disks lack the last 120 s of writes, but the disks on shared storage (scsi1) are current"
+    }
     assert [one.target for one in decided(world, f"{DISKS_OF_DIFFERENT_MOMENTS}:100").going] == ["pve03"]
 
 
@@ -159,7 +164,7 @@ def test_what_ha_recovers_at_the_same_time_takes_its_share_of_the_memory(world: 
     world.ha.resources = "vm: 101\n\tstate started\n\n"
     world.ha.manager = {"master_node": "pve01", "node_status": {}, "service_status": {}}
 
-    assert why(decided(world))[100].startswith("no room on pve03")
+    assert why(decided(world))[100].startswith("not enough capacity on pve03")
 
 
 def test_what_starts_is_what_would_have_started_with_the_node(world: FailoverWorld) -> None:
@@ -176,7 +181,7 @@ def test_what_starts_is_what_would_have_started_with_the_node(world: FailoverWor
 
 def test_a_device_of_its_own_node_keeps_it_or_where_that_is_accepted_keeps_it_off(world: FailoverWorld) -> None:
     world.guest(100, {"pve03": 1}, "onboot: 1\nhostpci0: 0000:01:00.0\n")
-    assert why(decided(world)) == {100: "hostpci0 is a device of its own node"}
+    assert why(decided(world)) == {100: "hostpci0 is a passed-through host device"}
 
     (one,) = decided(world, f"{DEVICE_OF_LOST_NODE}:100").going
 
@@ -185,7 +190,7 @@ def test_a_device_of_its_own_node_keeps_it_or_where_that_is_accepted_keeps_it_of
 
 def test_a_mapped_device_lets_it_start_where_there_is_one(world: FailoverWorld) -> None:
     world.guest(100, {"pve03": 1}, "onboot: 1\nhostpci0: mapping=gpu\n")
-    assert why(decided(world)) == {100: "hostpci0 is the mapped device gpu, which pve03 does not have"}
+    assert why(decided(world)) == {100: "hostpci0 uses the resource mapping gpu, which has no device on pve03"}
 
     world["pve03"].overrides["room-mappings"] = (0, "pci gpu\npci \tmap id=10de:2204,node=pve03,path=0000:01:00\n", "")
     assert [one.start for one in decided(world).going] == [True]
@@ -194,7 +199,7 @@ def test_a_mapped_device_lets_it_start_where_there_is_one(world: FailoverWorld) 
 def test_a_hibernated_machine_is_moved_and_left_off_once_that_is_accepted(world: FailoverWorld) -> None:
     asleep = "onboot: 1\nlock: suspended\nvmstate: local-zfs:vm-100-state-suspend\n"
     world.guest(100, {"pve03": 1}, asleep)
-    assert why(decided(world)) == {100: "it is hibernated, and its memory is on its own node"}
+    assert why(decided(world)) == {100: "the VM is hibernated, and its RAM state is stored on its current node"}
 
     (one,) = decided(world, f"{DEVICE_OF_LOST_NODE}:100").going
 
@@ -205,10 +210,10 @@ def test_ha_recovers_its_guests_itself_unless_it_is_dead(world: FailoverWorld) -
     world.guest(100, {"pve03": 1})
     world.ha.resources = "vm: 100\n\tstate started\n\n"
     world.ha.manager = {"master_node": "pve01", "node_status": {}, "service_status": {}}
-    assert why(decided(world)) == {100: "HA recovers it by itself"}
+    assert why(decided(world)) == {100: "the guest is an HA resource, so HA recovers it automatically"}
 
     world.ha.manager_age = 500
-    assert why(decided(world)) == {100: "it is under HA, which has no manager that reports"}
+    assert why(decided(world)) == {100: "the guest is an HA resource, but no CRM is active"}
     (one,) = decided(world, f"{HA_DOES_NOTHING}:100").going
     assert one.ha == "vm:100"
 
@@ -217,10 +222,10 @@ def test_ha_recovers_its_guests_itself_unless_it_is_dead(world: FailoverWorld) -
 
 
 GIVEN_UP = {
-    ("disabled", "stopped"): "it is under HA, and disabled there: then it is left where it is",
-    ("started", "error"): "it is under HA, which has given it up (error)",
-    ("started", "freeze"): "it is under HA, which keeps it frozen until its own node is back",
-    ("started", "recovery"): "it is under HA, which has found no node yet that may run it (recovery)",
+    ("disabled", "stopped"): "the HA resource is disabled, so HA does not recover it",
+    ("started", "error"): "the HA resource is in the error state, so HA does not recover it",
+    ("started", "freeze"): "the HA resource is frozen until its node is back online",
+    ("started", "recovery"): "HA has not found an eligible node for the guest yet (HA state: recovery)",
 }
 
 
@@ -251,7 +256,7 @@ def test_a_guest_that_runs_somewhere_is_not_touched(world: FailoverWorld) -> Non
     world.guest(100, {"pve03": 1})
     world["pve01"].ghosts.add(100)
 
-    assert why(decided(world)) == {100: "it runs on pve01"}
+    assert why(decided(world)) == {100: "the guest is already running on pve01"}
 
 
 def test_only_the_node_that_is_asked_for_takes_guests(world: FailoverWorld) -> None:
@@ -259,13 +264,15 @@ def test_only_the_node_that_is_asked_for_takes_guests(world: FailoverWorld) -> N
 
     (one,) = decided(world, to="pve01").going
     assert (one.target, one.lost) == ("pve01", 600)
-    assert "pve03 has a copy 599 s newer: another one was asked for" in moved(one, "pve02").why
+    assert (
+        "pve03 has a replica that is 599 s newer but is not used: --to selects another node" in moved(one, "pve02").why
+    )
 
     (left,) = decided(world, to="pve01", most_lost=300).staying
     assert left.risks
 
     world.guest(101, {"pve03": 1})
-    assert why(decided(world, to="pve01")) == {101: "no node can take it"}
+    assert why(decided(world, to="pve01")) == {101: "no other node can run the guest"}
 
 
 def test_a_node_whose_pool_was_not_read_takes_no_guest_and_is_reported(world: FailoverWorld) -> None:
@@ -274,7 +281,9 @@ def test_a_node_whose_pool_was_not_read_takes_no_guest_and_is_reported(world: Fa
 
     decision = decided(world)
 
-    assert [node.why for node in decision.staying[0].rejected if node.node == "pve03"] == ["its pool was not read"]
+    assert [node.why for node in decision.staying[0].rejected if node.node == "pve03"] == [
+        "the node's ZFS pools could not be read"
+    ]
     assert [doubt.why for doubt in decision.doubts[100]] == ["could not read the ZFS replicas on pve03"]
 
 
@@ -314,7 +323,10 @@ def test_the_loss_ends_when_the_node_went_off_where_somebody_knows_that(world: F
     """It was cut off ten minutes ago, and switched off five minutes ago: its guests wrote for five minutes more."""
     world.guest(100, {"pve03": 120})
     assert why(decided(world, most_lost=300)) == {
-        100: "it would lose 120 s, or up to 720 s if its node has run on since it was lost, and 300 are allowed"
+        100: (
+            "the guest would lose 120 s of writes (up to 720 s if its node "
+            "kept running after it left the cluster), but the RPO is 300 s"
+        )
     }
 
     (known,) = decided(world, died=NOW - 300).going
@@ -354,7 +366,7 @@ def test_where_nothing_tells_how_wrong_it_was_the_loss_is_not_known(world: Failo
     world.guest(100, {"pve03": -40})
     del world.ha.agents["pve02"]
 
-    assert "nobody can say" in why(decided(world))[100]
+    assert "cannot be calculated" in why(decided(world))[100]
 
 
 def test_quorum_that_was_given_by_hand_is_told(world: FailoverWorld) -> None:

@@ -76,7 +76,7 @@ def test_a_member_that_does_not_answer_may_know_better(tmp_path: Path, accepted:
 def test_guests_run_on_from_their_copies_and_nothing_of_the_dead_node_is_overwritten(stage: FailoverStage) -> None:
     process = stage.process("one")
     plan = planned(process)
-    assert plan.report.confirmation == "pve02 is off, lose 120 s or more"
+    assert plan.report.confirmation == "pve02 is off, accept data loss"
     assert {one.guest: (one.target, one.lost, one.lost_at_most) for one in plan.report.guests} == {
         100: ("pve03", 120, 720),
         101: ("pve03", 60, 660),
@@ -94,11 +94,11 @@ def test_guests_run_on_from_their_copies_and_nothing_of_the_dead_node_is_overwri
     assert any("102" in line for line in report.next)
 
 
-def test_who_knows_when_the_node_went_off_agrees_to_a_number(stage: FailoverStage) -> None:
+def test_the_time_of_the_power_off_limits_the_worst_case_loss(stage: FailoverStage) -> None:
     at_once = replace(FAILOVER, wish=replace(FAILOVER.wish, died=stage.now - 3600))
     report = planned(stage.process("one"), at_once).report
 
-    assert report.confirmation == "pve02 is off, lose 120 s"
+    assert report.impact[-1] == "worst-case data loss: 120 s of writes (VM 100)"
     assert "FOV-I-0023" not in [one.code for one in report.findings]
 
 
@@ -108,7 +108,7 @@ def test_a_loss_that_nobody_knows_is_agreed_to_as_such(stage: FailoverStage) -> 
 
     report = planned(stage.process("one"), FAILOVER, Accept(COPY_AFTER_LOSS, "103", "it is a test machine")).report
 
-    assert report.confirmation == "pve02 is off, lose nobody knows how much"
+    assert report.confirmation == "pve02 is off, accept unknown data loss"
 
 
 def test_quorum_that_was_forced_is_told_of_when_it_is_done(stage: FailoverStage) -> None:
@@ -136,7 +136,7 @@ def test_one_guest_that_does_not_start_keeps_nobody_and_is_named(stage: Failover
 
     assert report.state is RunState.STUCK
     assert stage.runs == {100: "pve03"}
-    assert "101 does not start: no such bridge" in report.steps[-2].why
+    assert "guest 101 failed to start: no such bridge" in report.steps[-2].why
 
     stage.fails()
     stage.run_guest("pve03", 101)
@@ -153,7 +153,7 @@ def test_a_machine_that_cannot_write_to_its_disk_does_not_count_as_running(stage
     report = start(stage.process("one"))
 
     assert (report.state, report.exit_code) == (RunState.PARTLY, 21)
-    assert any(step.phase == "stuck" and "guest 101 is io-error" in step.why for step in report.steps)
+    assert any(step.phase == "stuck" and "the QEMU status of VM 101 is io-error" in step.why for step in report.steps)
     assert not copies.look(stage.process("two").site()).leases
 
 
@@ -194,7 +194,7 @@ def test_a_guest_that_has_run_is_not_given_back_where_a_snapshot_hides_what_it_w
     report = take_up(stage.process("two"), runs.undo, sweep="undone")
 
     assert report is not None
-    assert "guest 100 has run on pve03, or may have: rpool/data/vm-100-disk-0 has changed" in said(report)
+    assert "guest 100 may have run on pve03, because rpool/data/vm-100-disk-0 has changed" in said(report)
     assert stage.places == {100: "pve03", 101: "pve03", 102: "pve02"}
 
 
@@ -216,9 +216,11 @@ def test_the_lock_of_the_jobs_is_waited_for_as_long_as_a_dead_node_can_have_it(
 
 
 ONE_FAILS = {
-    "zfs rollback .*vm-100-": "100 stays on pve02: it is busy (exit 1)",
-    "mv -n .*/100.conf": "100 stays on pve02: its configuration did not move: it is busy (exit 1)",
-    "qm unlock 100": "100 does not start: no such bridge (exit 255)",
+    "zfs rollback .*vm-100-": "guest 100 was not moved from pve02: it is busy (exit status 1)",
+    "mv -n .*/100.conf": (
+        "guest 100 was not moved from pve02: could not move the configuration file: it is busy (exit status 1)"
+    ),
+    "qm unlock 100": "guest 100 failed to start: no such bridge (exit status 255)",
 }
 
 
@@ -264,7 +266,7 @@ def test_a_medium_that_may_be_missing_is_named_in_the_plan_with_its_drive(stage:
     plan = planned(stage.process("one")).report
 
     (command,) = next(step.commands for step in plan.steps if step.id == "start/1")
-    assert command == ("pve03: if local:iso/debian.iso is not there: qm set 101 --ide2 none,media=cdrom; qm start 101")
+    assert command == ("pve03: if local:iso/debian.iso is missing: qm set 101 --ide2 none,media=cdrom; qm start 101")
 
 
 def test_where_none_is_to_start_they_only_move(stage: FailoverStage) -> None:
@@ -317,7 +319,7 @@ def test_where_no_guest_can_go_there_is_nothing_to_agree_to(tmp_path: Path) -> N
     world.guest(102, {})
     process = FailoverStage(tmp_path / "stage", world, does).process("one")
 
-    assert planned(process).report.refusals == ("no guest of pve02 can be taken over",)
+    assert planned(process).report.refusals == ("no guest of pve02 can be failed over",)
 
 
 def length(folder: Path) -> int:

@@ -112,13 +112,13 @@ def test_what_still_runs_there_keeps_its_disks_though_its_last_writes_are_given_
 
     plan = planning.plan(Failback("pve02", "100"), process.site().observe(Failback.reads), [accept])
 
-    assert plan.report.refusals == ("enable/100-0: guest 100 runs on pve02",)
+    assert plan.report.refusals == ("enable/100-0: guest 100 is running on pve02",)
 
 
 @pytest.mark.parametrize("how", [Migrate, Switchover])
 def test_no_other_way_there_overwrites_them_either(stage: FailoverStage, how: Callable[[str, str], Any]) -> None:
     """A migration runs the job that leads to its target, even a disabled one."""
-    assert refusals(stage, how("pve02", "100")) == ("no guest can go to pve02",)
+    assert refusals(stage, how("pve02", "100")) == ("none of the selected guests can be migrated to pve02",)
 
 
 def test_a_switchover_brings_the_copy_up_to_date_first(stage: FailoverStage) -> None:
@@ -129,7 +129,7 @@ def test_a_switchover_brings_the_copy_up_to_date_first(stage: FailoverStage) -> 
 
 
 def test_without_a_copy_a_guest_only_migrates(stage: FailoverStage) -> None:
-    assert refusals(stage, Switchover("pve01", "101")) == ("no guest can go to pve01",)
+    assert refusals(stage, Switchover("pve01", "101")) == ("none of the selected guests can be migrated to pve01",)
 
     assert start(stage, Migrate("pve01", "101")).state is RunState.DONE
     assert stage.runs[101] == "pve01"
@@ -148,24 +148,24 @@ def test_disks_on_files_go_along_and_a_target_they_could_fill_is_named(stage: Fa
     listed = f"Name Type Status Total Used Available %\nfiles dir active 9 1 {20 * 2**20} 1%\n{rows}"
     stage.world["pve03"].overrides["room-storages"] = (0, listed, "")
 
-    assert refusals(stage, Switchover("pve03", "110")) == ("no guest can go to pve03",)
+    assert refusals(stage, Switchover("pve03", "110")) == ("none of the selected guests can be migrated to pve03",)
     (move,) = start(stage, Migrate("pve03", "110")).guests
 
     assert stage.places[110] == "pve03"
-    assert move.why == "files on pve03 lacks 12.0 GiB for the day its disks are full"
+    assert move.why == "storage files on pve03 would be 12.0 GiB too small if the guest's disks filled up"
 
 
 def test_an_encrypted_disk_goes_live_where_no_stream_can_take_it(stage: FailoverStage) -> None:
     """QEMU itself carries it over. A chip's state and what a replication job brings are sent as streams."""
     stage.cluster.pools.encrypted = {"pve03"}
     stage.world["pve03"].overrides["storage-version"] = (0, "9.1.1", "")
-    old = "is encrypted, and pve03 cannot send it before libpve-storage-perl 9.1.3: it has 9.1.1"
+    old = "is encrypted, and pve03 cannot send it: libpve-storage-perl 9.1.3 is required, but 9.1.1 is installed"
 
     assert staying(stage, Migrate("pve01", "101")) == []
-    assert staying(stage, Migrate("pve02", "101")) == [f"rpool/data/vm-101-disk-0 {old}"]
+    assert staying(stage, Migrate("pve02", "101")) == [f"ZFS volume rpool/data/vm-101-disk-0 {old}"]
     stage.cluster.shared.confs[("pve03", "qemu", 101)] += "tpmstate0: local-zfs:vm-101-disk-1,size=4M\n"
     stage.cluster.pools.volume("pve03", "vm-101-disk-1")
-    assert staying(stage, Migrate("pve01", "101")) == [f"rpool/data/vm-101-disk-1 {old}"]
+    assert staying(stage, Migrate("pve01", "101")) == [f"ZFS volume rpool/data/vm-101-disk-1 {old}"]
 
 
 def test_nor_does_it_go_with_snapshots_that_would_stay_behind(stage: FailoverStage) -> None:
@@ -186,7 +186,9 @@ def test_a_copy_that_comes_whole_needs_its_room(stage: FailoverStage) -> None:
     assert start(stage, Salvage("pve02")).state is RunState.DONE
     stage.cluster.pools.free["pve02"] = 3 * 1024 * MIB
 
-    assert staying(stage, Failback("pve02", "@all")) == ["no room on pve02: rpool has 2.8 GiB left, of 4.2"]
+    assert staying(stage, Failback("pve02", "@all")) == [
+        "not enough capacity on pve02: the guest needs 4.2 GiB in ZFS pool rpool, but only 2.8 GiB is available"
+    ]
     assert staying(stage, Migrate("pve01", "101")) == []
 
 
@@ -217,7 +219,7 @@ def test_what_has_no_last_writes_has_nothing_to_set_aside(stage: FailoverStage) 
     report = planned(stage, Salvage("pve02", "101"))
 
     assert (report.steps, report.exit_code) == ((), 0)
-    assert report.idle == "pve02 has no last writes that a copy would overwrite"
+    assert report.idle == "pve02 has no unreplicated data that replication would overwrite"
     assert report.next_command == "fab guest.failback --to pve02"
 
 
@@ -230,7 +232,7 @@ def test_where_a_nodes_disks_were_not_read_nobody_says_that_there_is_nothing(sta
 def test_a_guest_that_still_runs_there_keeps_its_disks(stage: FailoverStage) -> None:
     stage.world["pve02"].ghosts.add(100)
 
-    assert refusals(stage, Salvage("pve02", "100")) == ("aside/100: guest 100 runs on pve02",)
+    assert refusals(stage, Salvage("pve02", "100")) == ("aside/100: guest 100 is running on pve02",)
 
 
 def test_killed_and_resumed_every_guest_is_in_one_place(tmp_path: Path) -> None:

@@ -107,7 +107,7 @@ def test_a_machine_with_its_nodes_own_processor_goes_live_to_its_like_alone(stag
 
     rows = {one.guest: (one.target, one.why) for one in plan(stage, Migrate("pve03", "105,106")).guests}
 
-    assert rows[105] == ("", "cpu: host, and pve03 has another processor: Xeon 2, not Xeon 1")
+    assert rows[105] == ("", "the VM has CPU type host, and pve03 has a different CPU: Xeon 2 instead of Xeon 1")
     assert rows[106] == ("pve03", ""), "it is off, and starts with whatever there is"
 
 
@@ -150,7 +150,7 @@ def test_without_a_node_one_stays_that_a_rule_holds(stage: DrainStage) -> None:
 
     rows = {one.guest: (one.target, one.why) for one in plan(stage, Migrate("", "100,103")).guests}
 
-    assert rows[103] == ("", "HA's rules: here lets it run on pve02 only")
+    assert rows[103] == ("", "HA rule here restricts vm:103 to pve02")
 
 
 @pytest.mark.parametrize(("name", "affinity", "nodes"), [("together", "positive", 1), ("apart", "negative", 2)])

@@ -64,19 +64,25 @@ def test_what_goes_along(line: str, running: bool) -> None:
 @pytest.mark.parametrize(
     ("line", "said"),
     [
-        ("ide2: cdrom,media=cdrom", "ide2 is a drive of its own node: qm set 100 --ide2 none,media=cdrom"),
-        ("ide2: files:iso/x.iso,media=cdrom", "ide2 holds an ISO of its own node, with which it does not migrate"),
-        ("scsi1: /dev/disk/by-id/ata-x", "scsi1 is /dev/disk/by-id/ata-x of its own node"),
-        ("scsi0: local-zfs:base-9-disk-0/vm-100-disk-0", "scsi0 is a linked clone of base-9-disk-0"),
-        ("scsi0: files:9/base-9-disk-0.raw/100/vm-100-disk-0.qcow2", "scsi0 is a linked clone of base-9-disk-0.raw"),
-        ("scsi0: local-zfs:vm-101-disk-0", "scsi0 belongs to guest 101"),
-        ("unused0: gone:100/vm-100-disk-0.raw", "unused0 is on gone, which does not work on pve03"),
-        ("name: x\n[PENDING]\nscsi1: /dev/sdb", "scsi1 is /dev/sdb of its own node"),
-        ("name: x\n[old]\nide2: cdrom,media=cdrom", "ide2 of snapshot old is a drive of its own node"),
-        ("hostpci0: 0000:01:00.0", "hostpci0 is a device of its own node"),
-        ("usb0: host=1234:5678", "usb0 is a device of its own node"),
-        ("hostpci0: mapping=fpga", "hostpci0 is the mapped device fpga, which pve03 does not have"),
-        ("virtiofs0: dirid=photos", "virtiofs0 is the mapped device photos, which pve03 does not have"),
+        (
+            "ide2: cdrom,media=cdrom",
+            "ide2 uses the disc in the host's CD/DVD drive; eject it: qm set 100 --ide2 none,media=cdrom",
+        ),
+        ("ide2: files:iso/x.iso,media=cdrom", "ide2 holds an ISO image on local storage, which blocks migration"),
+        ("scsi1: /dev/disk/by-id/ata-x", "scsi1 uses the host path /dev/disk/by-id/ata-x"),
+        ("scsi0: local-zfs:base-9-disk-0/vm-100-disk-0", "disk scsi0 is a linked clone of base-9-disk-0"),
+        (
+            "scsi0: files:9/base-9-disk-0.raw/100/vm-100-disk-0.qcow2",
+            "disk scsi0 is a linked clone of base-9-disk-0.raw",
+        ),
+        ("scsi0: local-zfs:vm-101-disk-0", "disk scsi0 belongs to guest 101"),
+        ("unused0: gone:100/vm-100-disk-0.raw", "unused0 is on storage gone, which is not active on pve03"),
+        ("name: x\n[PENDING]\nscsi1: /dev/sdb", "scsi1 uses the host path /dev/sdb"),
+        ("name: x\n[old]\nide2: cdrom,media=cdrom", "ide2 of snapshot old uses the disc in the host's CD/DVD drive"),
+        ("hostpci0: 0000:01:00.0", "hostpci0 is a passed-through host device"),
+        ("usb0: host=1234:5678", "usb0 is a passed-through host device"),
+        ("hostpci0: mapping=fpga", "hostpci0 uses the resource mapping fpga, which has no device on pve03"),
+        ("virtiofs0: dirid=photos", "virtiofs0 uses the resource mapping photos, which has no device on pve03"),
     ],
 )
 def test_what_keeps_it_in_any_case(line: str, said: str) -> None:
@@ -86,12 +92,12 @@ def test_what_keeps_it_in_any_case(line: str, said: str) -> None:
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("hostpci0: mapping=gpu", "hostpci0 is a mapped device that does not go live"),
-        ("usb0: mapping=key,usb3=1", "usb0 is a mapped device that does not go live"),
-        ("virtiofs0: share", "virtiofs0 is a mapped device that does not go live"),
-        ("amd-sev: type=std", "amd-sev binds its memory to its processor"),
-        (EARLIER, "it has snapshots, with which scsi0 does not go live: shut it down"),
-        (EARLIER.replace("files:100/vm-100-disk-0.qcow2", "local-zfs:vm-100-disk-0"), "it has snapshots, with which"),
+        ("hostpci0: mapping=gpu", "mapped device hostpci0 does not support live migration"),
+        ("usb0: mapping=key,usb3=1", "mapped device usb0 does not support live migration"),
+        ("virtiofs0: share", "mapped device virtiofs0 does not support live migration"),
+        ("amd-sev: type=std", "memory encryption (amd-sev) blocks live migration"),
+        (EARLIER, "local disk scsi0 has snapshots, which blocks live migration; shut down the VM first"),
+        (EARLIER.replace("files:100/vm-100-disk-0.qcow2", "local-zfs:vm-100-disk-0"), "local disk scsi0 has snapshots"),
     ],
 )
 def test_what_keeps_it_only_while_it_runs(text: str, said: str) -> None:
@@ -119,30 +125,38 @@ def test_snapshots_go_from_some_storages(volume: str, kind: str, goes: bool) -> 
     key = "scsi0" if kind == "qemu" else "rootfs"
     text = f"{key}: {volume},size=1G\n[old]\n{key}: {volume},size=1G\n"
     said = why(text, kind=kind)
-    assert said == ("" if goes else f"{key} on {volume.partition(':')[0]} cannot take its snapshots along")
+    assert said == (
+        "" if goes else f"disk {key} has snapshots, which cannot be migrated from storage {volume.partition(':')[0]}"
+    )
 
 
 def test_qcow2_on_lvm_goes_only_with_the_machine() -> None:
     assert why("scsi0: thick:vm-100-disk-0.qcow2", running=True) == ""
-    assert why("scsi0: thick:vm-100-disk-0.qcow2") == "scsi0 is qcow2 on LVM, which goes only with a machine that runs"
+    assert (
+        why("scsi0: thick:vm-100-disk-0.qcow2")
+        == "disk scsi0 is qcow2 on LVM, which can only be migrated while attached to a running VM"
+    )
 
 
 @pytest.mark.parametrize(("line", "kind"), [(DISK, "qemu"), ("mp0: /srv,mp=/srv,shared=1", "lxc")])
 def test_the_job_that_leads_there_has_to_work(line: str, kind: str) -> None:
     """The migration begins with a run of it."""
-    assert "and fails its job 100-0" in why(line, kind=kind, job="100-0")
+    assert "so replication job 100-0 fails" in why(line, kind=kind, job="100-0")
     assert why(line.rstrip() + ",replicate=0", kind=kind, job="100-0") == ""
 
 
 def test_a_container_s_directories_bind_it_and_its_devices_do_not() -> None:
-    assert why("mp0: /srv/shop,mp=/srv", kind="lxc") == "mp0 is /srv/shop of its own node"
+    assert why("mp0: /srv/shop,mp=/srv", kind="lxc") == "mp0 uses the host path /srv/shop"
     assert why("dev0: /dev/ttyUSB0", kind="lxc") == ""
 
 
 def test_a_template_stays_with_its_linked_clones() -> None:
     clone = guest_conf.read("scsi0: files:100/base-100-disk-0.raw/101/vm-101-disk-0.qcow2\n")
     assert cloned_from(clone) == {100}
-    assert why("template: 1\nscsi0: files:100/base-100-disk-0.raw", clones=(101,)) == "101 are linked clones of it"
+    assert (
+        why("template: 1\nscsi0: files:100/base-100-disk-0.raw", clones=(101,))
+        == "the template has linked clones on local storage: 101"
+    )
 
 
 def test_disks_on_files_and_lvm_take_room_on_the_target() -> None:

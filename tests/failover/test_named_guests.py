@@ -40,7 +40,7 @@ def test_failback_refuses_a_named_guest_with_local_disks_and_no_job() -> None:
     report = planned(Failback("pve02", "111"), "scsi1: local:111/vm-111-disk-1.raw,size=1G\n")
 
     assert report.refusals
-    assert [guest.why for guest in report.guests] == ["no replication job leads to pve02"]
+    assert [guest.why for guest in report.guests] == ["the guest has no replication job to pve02"]
 
 
 @pytest.mark.parametrize(
@@ -55,7 +55,7 @@ def test_failback_refuses_a_named_guest_with_local_disks_and_no_job() -> None:
 def test_a_move_is_refused_if_one_named_guest_would_stay(procedure: Any) -> None:
     (refusal,) = planned(procedure, "hostpci0: 0000:01:00.0\n").refusals
 
-    assert refusal.startswith("guest 111 cannot be moved: hostpci0 is a device of its own node")
+    assert refusal.startswith("cannot migrate guest 111: hostpci0 is a passed-through host device")
     assert refusal.endswith("--guests 110")
 
 

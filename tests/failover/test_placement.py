@@ -62,8 +62,8 @@ def test_the_newest_copy_wins_and_the_others_are_given_a_reason() -> None:
 
     assert (one.target, one.lost) == ("b", 30)
     assert {rejected.node: rejected.why for rejected in one.rejected} == {
-        "a": "its copy is 60 s older",
-        "c": "it has no copy",
+        "a": "the replica is 60 s older",
+        "c": "no replica of the guest's disks",
     }
 
 
@@ -86,14 +86,20 @@ def test_where_room_runs_out_the_last_to_be_started_stay() -> None:
     found = decide(guests, place("a", dict.fromkeys((100, 101, 102), 30), free=10))
 
     assert [one.vmid for one in found.going] == [102, 101]
-    assert found.staying[0].why == "no room on a: 1.0 GiB of memory left, of 4.0"
+    assert (
+        found.staying[0].why
+        == "not enough capacity on a: the guest needs 4.0 GiB of memory, but only 1.0 GiB is available"
+    )
     assert [risk.code for risk in found.staying[0].risks] == [NO_ROOM_FOR_GUEST]
 
 
 def test_a_pool_that_is_nearly_full_takes_nobody() -> None:
     found = decide([guest(100)], place("a", {100: 30}, space=0.1))
 
-    assert found.staying[0].why == "no room on a: rpool has 0.1 GiB left, of 0.2"
+    assert (
+        found.staying[0].why
+        == "not enough capacity on a: the guest needs 0.2 GiB in ZFS pool rpool, but only 0.1 GiB is available"
+    )
 
 
 def test_more_than_may_be_lost_keeps_a_guest_until_that_is_accepted() -> None:
@@ -101,7 +107,7 @@ def test_more_than_may_be_lost_keeps_a_guest_until_that_is_accepted() -> None:
     found = decide([guest(100), guest(101)], place("a", node), most_lost=300)
 
     assert targets(found) == {101: "a"}
-    assert found.staying[0].why == "it would lose 301 s, and 300 are allowed"
+    assert found.staying[0].why == "the guest would lose 301 s of writes, but the RPO is 300 s"
 
     accepted = decide([guest(100), guest(101)], place("a", node), most_lost=300, accepted=[f"{LOSS_TOO_GREAT}:100"])
     assert targets(accepted) == {100: "a", 101: "a"}
@@ -112,7 +118,8 @@ def test_a_node_that_may_have_run_on_since_it_was_lost_may_have_written_more_tha
     found = decide([guest(100)], place("a", {100: 60}), most_lost=300, end=LastMoment(DIED, DIED, DIED + 1000))
 
     assert found.staying[0].why == (
-        "it would lose 60 s, or up to 1060 s if its node has run on since it was lost, and 300 are allowed"
+        "the guest would lose 60 s of writes (up to 1060 s if its node kept running after it left the cluster), but "
+        "the RPO is 300 s"
     )
     assert [risk.code for risk in found.staying[0].risks] == [LOSS_TOO_GREAT]
     (one,) = decide([guest(100)], place("a", {100: 60}), end=LastMoment(DIED, DIED, DIED + 1000)).going
@@ -122,7 +129,7 @@ def test_a_node_that_may_have_run_on_since_it_was_lost_may_have_written_more_tha
 def test_a_copy_that_is_newer_than_the_end_is_never_taken_for_no_loss() -> None:
     found = decide([guest(100)], place("a", {100: -40}))
     assert found.staying[0].why == (
-        "its copy is dated 40 s after its node was lost: how much is missing nobody can say"
+        "the replica's timestamp is 40 s later than the node's failure, so the data loss cannot be calculated"
     )
     assert [risk.code for risk in found.staying[0].risks] == [COPY_AFTER_LOSS]
 
@@ -130,14 +137,17 @@ def test_a_copy_that_is_newer_than_the_end_is_never_taken_for_no_loss() -> None:
     assert one.lost is None
 
     lives = decide([guest(100)], place("a", {100: 40}), end=LastMoment(0, 0, 0)).staying[0]
-    assert lives.why == "it is not known since when its node is away: how much is missing nobody can say"
+    assert lives.why == "the time of the node's failure is unknown, so the data loss cannot be calculated"
     assert [risk.code for risk in lives.risks] == [COPY_AFTER_LOSS]
 
 
 def test_a_little_memory_that_is_missing_costs_no_day_of_writes_unasked() -> None:
     a, b = place("a", {100: 30}, free=1.5), place("b", {100: 86_430})
     (stays,) = decide([guest(100)], a, b).staying
-    assert stays.why == "its copy on a is 86400 s newer, and has no room: 0.5 GiB of memory left, of 1.0"
+    assert stays.why == (
+        "a has a replica that is 86400 s newer, but not enough capacity: the "
+        "guest needs 1.0 GiB of memory, but only 0.5 GiB is available"
+    )
     assert [risk.code for risk in stays.risks] == [NO_ROOM_FOR_NEWEST_COPY]
 
     assert targets(decide([guest(100)], a, b, accepted=[f"{NO_ROOM_FOR_NEWEST_COPY}:100"])) == {100: "b"}
@@ -150,7 +160,10 @@ def test_a_disk_that_comes_whole_needs_all_of_its_room() -> None:
 
     assert source is not None
     big = Pool({**source.datasets, "rpool/100": Dataset("rpool/100", True, 96 * GIB, 0, 1, 0, GIB)}, {})
-    assert target.crowded(guest(100), start=False, source=big) == "rpool has 95.0 GiB left, of 96.0"
+    assert (
+        target.crowded(guest(100), start=False, source=big)
+        == "the guest needs 96.0 GiB in ZFS pool rpool, but only 95.0 GiB is available"
+    )
     assert target.crowded(guest(100), start=False) == "", "what is there already only grows"
 
 
@@ -158,7 +171,7 @@ def test_locks_of_dead_tasks_come_off_and_others_keep_the_guest() -> None:
     found = decide([guest(100, lock="backup"), guest(101, lock="create")], place("a", {100: 1, 101: 1}))
 
     assert [(one.vmid, one.unlock) for one in found.going] == [(100, "backup")]
-    assert "half made" in found.staying[0].why
+    assert "only partially created" in found.staying[0].why
 
 
 SIZES = st.floats(0.5, 8)
@@ -182,4 +195,4 @@ def test_nobody_is_forgotten_and_no_node_takes_more_than_it_has(
         assert all(one.lost == copies[one.vmid] for one in mine)
     newest = {vmid: min((copies[vmid] for copies, _ in nodes if vmid in copies), default=None) for vmid in sizes}
     for one in found.going:
-        assert one.lost == newest[one.vmid] or any("memory left" in other.why for other in one.rejected)
+        assert one.lost == newest[one.vmid] or any("GiB of memory" in other.why for other in one.rejected)

@@ -15,7 +15,7 @@ def test_a_split_is_mended_and_no_side_is_given_quorum(tmp_path: Path) -> None:
 
     assert (found.code, found.message) == (
         "FOV-E-0004",
-        "pve01 and pve03 do not see each other, and none has quorum",
+        "the cluster is split into the partitions pve01 and pve03, and none is quorate",
     )
     assert found.fix.endswith("fab cluster.links")
 

@@ -68,31 +68,35 @@ def test_what_is_lost_is_agreed_to_by_a_text(stage: FailoverStage) -> None:
     plan = planned(stage, MOVE)
 
     (guest,) = plan.guests
-    assert plan.confirmation == "run 100 from copies"
+    assert plan.confirmation == "recover 100 from replica"
+    assert plan.impact == ("recovered from a replica: VM 100", "worst-case data loss: 300 s of writes (VM 100)")
     assert (guest.target, guest.copy_age, guest.lost) == ("pve03", 300, None)
 
 
 def test_an_older_copy_is_not_the_one_to_go_on_from(stage: FailoverStage) -> None:
     (guest,) = planned(stage, Switchover("pve01", "100")).guests
-    assert guest.why == "pve03 has a newer copy: --to pve03"
+    assert guest.why == "pve03 has a newer replica; use --to pve03"
 
     stage.world.kill("pve03")
     (guest,) = planned(stage, Switchover("pve01", "100")).guests
-    assert guest.why == "pve03 may have a newer copy, and was not read"
+    assert guest.why == "pve03 could not be read and may have a newer replica"
 
 
 @pytest.mark.parametrize("how", [Migrate, Failback])
 def test_the_other_ways_name_the_one_that_works(stage: FailoverStage, how: Any) -> None:
     (guest,) = planned(stage, how("pve03", "100")).guests
 
-    assert guest.why.endswith("its copy runs by fab guest.switchover --guests 100 --to pve03")
+    assert guest.why.endswith("start the guest from its replica: fab guest.switchover --guests 100 --to pve03")
 
 
 def test_a_guest_under_ha_is_taken_from_it_first(stage: FailoverStage) -> None:
     stage.cluster.add("vm:100", "pve02")
 
     (guest,) = planned(stage, MOVE).guests
-    assert guest.why == "it is under HA: ha-manager remove vm:100 first, and add it again afterwards"
+    assert (
+        guest.why
+        == "the guest is an HA resource; remove it from HA first and add it again afterwards: ha-manager remove vm:100"
+    )
 
 
 def test_disks_of_two_moments_are_taken_back_to_the_last_that_they_share(stage: FailoverStage) -> None:

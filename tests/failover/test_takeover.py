@@ -43,12 +43,12 @@ def look(world: FailoverWorld, **tasks: str) -> ClusterFacts:
 def test_who_was_not_started_any_more_still_has_to_be_and_that_is_no_use_to_wait_for(world: FailoverWorld) -> None:
     guests = going(world)
     world["pve03"].vms[100] = "running"
-    facts = look(world, start_101=f"exit {REFUSED}\nsaid pve02 is a member again")
+    facts = look(world, start_101=f"exit {REFUSED}\nsaid pve02 has rejoined the cluster")
 
     verdict = tried(facts, guests=guests, key=KEY)
 
     assert (verdict.met, verdict.final) == (False, True)
-    assert verdict.why == "pve02 is a member again: guest 101 not started"
+    assert verdict.why == "did not start guest 101: pve02 has rejoined the cluster"
 
 
 def test_whose_start_has_failed_has_been_tried(world: FailoverWorld) -> None:
@@ -73,11 +73,13 @@ def test_all_are_waited_for_until_it_is_known_why_the_others_cannot(world: Failo
     assert verdict(back_100=busy) == (False, "not running yet: guest 101")
     assert verdict(back_100=busy, start_101="exit 0") == (
         True,
-        "100 stays on pve02: dataset is busy (exit 1); 101 was started and has ended again: its console says why",
+        "guest 100 was not moved from pve02: dataset is busy (exit status 1); guest 101 started and then stopped: "
+        "check its "
+        "console for the cause",
     )
     world["pve03"].vms[101] = "running"
-    assert verdict(back_100=busy) == (True, "100 stays on pve02: dataset is busy (exit 1)")
-    assert verdict(take_100=busy) == (True, "100 stays on pve02: dataset is busy (exit 1)")
+    assert verdict(back_100=busy) == (True, "guest 100 was not moved from pve02: dataset is busy (exit status 1)")
+    assert verdict(take_100=busy) == (True, "guest 100 was not moved from pve02: dataset is busy (exit status 1)")
 
 
 def test_what_stays_may_run_where_it_belongs(world: FailoverWorld) -> None:

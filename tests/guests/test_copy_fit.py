@@ -76,9 +76,17 @@ def test_what_stands_in_the_way_of_a_copy(spoil: Callable[[Any], object], code: 
 @pytest.mark.parametrize(
     ("encrypted", "versions", "why"),
     [
-        ("pve01", ("9.1.2", "9.1.7"), "pve01 cannot send it before libpve-storage-perl 9.1.3: it has 9.1.2"),
-        ("pve01", ("9.1.3", "8.3.7"), "pve02 may store it unencrypted before libpve-storage-perl 9.1.3: it has 8.3.7"),
-        ("pve01", ("9.1.3", ""), "which libpve-storage-perl pve02 has was not seen"),
+        (
+            "pve01",
+            ("9.1.2", "9.1.7"),
+            "pve01 cannot send it: libpve-storage-perl 9.1.3 is required, but 9.1.2 is installed",
+        ),
+        (
+            "pve01",
+            ("9.1.3", "8.3.7"),
+            "pve02 may store it unencrypted: libpve-storage-perl 9.1.3 is required, but 8.3.7 is installed",
+        ),
+        ("pve01", ("9.1.3", ""), "the version of libpve-storage-perl on pve02 is unknown"),
         ("pve01", ("9.1.3", "10.0.0"), ""),
         ("pve02", ("8.3.7", "8.3.7"), ""),
     ],
@@ -93,7 +101,7 @@ def test_encrypted_disks_go_between_nodes_that_are_new_enough(
 
     found = list(fit_findings(world.replication(Section.ZFS), (COPY,)))
 
-    prefix = f"rpool/data/{DISK} is encrypted, and "
+    prefix = f"ZFS volume rpool/data/{DISK} is encrypted, and "
     assert [(one.code, one.message) for one in found] == ([("JOB-E-0013", prefix + why)] if why else [])
 
 
@@ -133,7 +141,9 @@ def test_whether_anything_is_lost_has_to_be_known() -> None:
     assert nothing_lost(world.replication(Section.ZFS), copy=COPY).met
 
     a_former_source(world)
-    assert nothing_lost(world.replication(Section.ZFS), copy=COPY).why.startswith("the next run of 100-0 takes away")
+    assert nothing_lost(world.replication(Section.ZFS), copy=COPY).why.startswith(
+        "the next run of replication job 100-0 would overwrite"
+    )
     assert not nothing_lost(world.replication(Section.ZFS), copy=COPY, accepted=["JOB-E-0005:101-0"]).met
     assert nothing_lost(world.replication(Section.ZFS), copy=COPY, accepted=["JOB-E-0005:100-0"]).met
 

@@ -125,7 +125,7 @@ def test_selectors_go_by_what_was_read(selector: str, vmids: list[int]) -> None:
 
 
 def test_a_selector_that_matches_nothing_is_refused() -> None:
-    with pytest.raises(SelectorError, match="there is no guest 105"):
+    with pytest.raises(SelectorError, match="guest 105 does not exist"):
         listed(sample(), "105")
 
 
@@ -138,12 +138,12 @@ def test_a_dead_nodes_guests_are_left_out_by_state_and_said_to_be() -> None:
     assert [guest.vmid for guest in report.guests] == [100]
     assert ("GST-I-0011", "lab") in codes(report)
     evidence = next(one.evidence for one in report.findings if one.code == "GST-I-0011")
-    assert evidence == ("-@stopped: not known of 102",)
+    assert evidence == ("-@stopped: unknown for 102",)
 
 
 def test_the_nodes_of_the_command_line_narrow_the_list() -> None:
     assert [guest.vmid for guest in listed(sample(), on=("pve01", "pve03")).guests] == [100, 102]
-    with pytest.raises(UsageError, match="none of the guests that 'vm101' selects is on pve01"):
+    with pytest.raises(UsageError, match="none of the guests selected by 'vm101' is on pve01"):
         listed(sample(), "vm101", on=("pve01",))
     empty = sample()
     del empty.shared.confs[("pve03", "lxc", 102)]

@@ -29,9 +29,9 @@ def test_in_a_split_the_quorate_side_says_who_owns_a_guest_and_the_dispute_is_cr
     assert (found.node, found.state, found.cores, found.config_from) == ("pve01", GuestState.STOPPED, 4, "pve01")
     assert codes(report) == [("GST-E-0001", "100")]
     assert report.findings[0].evidence == (
-        "pve01: qemu guest of pve01",
-        "pve02: qemu guest of pve01",
-        "pve03: qemu guest of pve03",
+        "pve01: qemu guest owned by pve01",
+        "pve02: qemu guest owned by pve01",
+        "pve03: qemu guest owned by pve03",
     )
 
 
@@ -52,7 +52,7 @@ def test_a_guest_that_runs_where_its_configuration_is_not_is_critical() -> None:
     world["pve02"].ghosts.add(100)
 
     assert [(one.code, one.message) for one in listed(world).findings] == [
-        ("GST-E-0012", "guest 100 runs on pve02 without its configuration, which pve03 has")
+        ("GST-E-0012", "guest 100 is running on pve02, but its configuration is on pve03")
     ]
 
     world["pve03"].vms[100] = "running"
@@ -64,7 +64,7 @@ def test_a_guest_that_nobody_has_runs_all_the_same() -> None:
     world["pve02"].ghosts.add(122)
 
     assert [one.message for one in listed(world).findings] == [
-        "guest 122 runs on pve02 without its configuration, which nobody has"
+        "guest 122 is running on pve02, but its configuration does not exist on any node"
     ]
 
 
@@ -96,7 +96,7 @@ def test_the_owner_cut_off_has_an_older_copy_and_the_quorate_sides_is_shown() ->
     assert row(report, 100).memory_mib == 2048
     assert row(report, 100).state is GuestState.STOPPED, "the state is the owner's to tell all the same"
     assert codes(report) == [("GST-W-0008", "lab")]
-    assert report.findings[0].evidence == ("100: the copy of pve03 is not that of pve01, pve02",)
+    assert report.findings[0].evidence == ("guest 100: the configuration on pve03 differs from that on pve01, pve02",)
 
 
 def test_a_guest_that_only_the_side_cut_off_knows_is_listed_and_disputed() -> None:

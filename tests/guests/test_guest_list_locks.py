@@ -25,7 +25,7 @@ def test_an_odd_line_is_named_and_costs_nothing_else_of_a_configuration() -> Non
         "pve01",
     )
     assert codes(report) == [("GST-W-0003", "100")]
-    assert report.findings[0].evidence == ("qemu-server/100.conf of pve01, line 2: 'this is no option'",)
+    assert report.findings[0].evidence == ("qemu-server/100.conf on pve01, line 2: 'this is no option'",)
     assert report.exit_code is ExitCode.WARNING
     assert listed(world, "101").findings == ()
     assert listed(world, "101").exit_code is ExitCode.OK
@@ -52,7 +52,7 @@ def test_a_file_without_one_line_of_a_configuration_is_named_and_the_list_goes_o
     assert row(report, 101).memory_mib == 512
     assert codes(report) == [("GST-W-0003", "100")]
     assert report.findings[0].evidence == (
-        "qemu-server/100.conf of pve01, line 1: neither an option, a section nor a comment: 'this is no option'",
+        "qemu-server/100.conf on pve01, line 1: expected an option, a section or a comment: 'this is no option'",
     )
     assert report.exit_code is ExitCode.NOT_UNDERSTOOD
 
@@ -112,7 +112,7 @@ def test_a_dead_nodes_lock_is_left_behind() -> None:
     report = listed(world)
 
     assert codes(report) == [("NOD-E-0001", "pve02"), ("GST-W-0004", "100")]
-    assert report.findings[1].message == "guest 100 is locked (migrate), and pve02 is down"
+    assert report.findings[1].message == "guest 100 is locked (migrate), but pve02 is down"
 
 
 def test_a_lock_on_a_node_that_lives_and_was_not_read_is_not_judged() -> None:

@@ -113,10 +113,10 @@ def test_media_without_which_it_starts(line: str, media: tuple[tuple[str, str], 
 @pytest.mark.parametrize(
     ("line", "why"),
     [
-        ("scsi1: local-lvm:vm-100-disk-0,size=4G", "scsi1 is on local-lvm, not on ZFS"),
-        ("scsi1: local-zfs:vm-100-disk-1,replicate=0", "scsi1 is left out of replication"),
-        ("scsi1: /dev/disk/by-id/ata-x", "scsi1 is /dev/disk/by-id/ata-x of its own node"),
-        ("mp0: /srv/shop,mp=/srv", "mp0 is /srv/shop of its own node"),
+        ("scsi1: local-lvm:vm-100-disk-0,size=4G", "disk scsi1 is on local storage local-lvm, which is not ZFS"),
+        ("scsi1: local-zfs:vm-100-disk-1,replicate=0", "disk scsi1 is excluded from replication (replicate=0)"),
+        ("scsi1: /dev/disk/by-id/ata-x", "scsi1 uses the host path /dev/disk/by-id/ata-x"),
+        ("mp0: /srv/shop,mp=/srv", "mp0 uses the host path /srv/shop"),
         ("mp0: /srv/shop,mp=/srv,shared=1", ""),
     ],
 )

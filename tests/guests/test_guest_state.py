@@ -101,7 +101,8 @@ def test_ha_error_fails_at_once_even_while_another_guest_migrates() -> None:
 
     assert (verdict.met, verdict.final, verdict.twice) == (False, True, False)
     assert verdict.why.startswith(
-        "VM 100 is stopped on pve02, expected running (HA state: error). To recover it: fab ha.recover 100; CT 101"
+        "VM 100 is stopped on pve02, expected running (HA state: error). To recover the HA resource: fab ha.recover "
+        "100; CT 101"
     )
 
 
@@ -147,7 +148,7 @@ def test_a_process_on_another_node_breaks_the_promise(status: str, promise: Gues
     verdict = judge(world, promise)
 
     assert not verdict.met
-    assert "a process of the guest runs on pve03" in verdict.why
+    assert "a process of the guest is running on pve03" in verdict.why
 
 
 def test_a_failed_task_is_quoted_from_the_node_where_it_ran_unless_it_is_unrelated() -> None:
@@ -190,7 +191,7 @@ def test_many_failed_guests_are_all_named() -> None:
 
     verdict = judge(world, *(GuestPromise(vmid, "qemu", running=True) for vmid in range(100, 108)))
 
-    assert verdict.why.endswith("also not as planned: VM 105, VM 106, VM 107")
+    assert verdict.why.endswith("also not in the planned state: VM 105, VM 106, VM 107")
 
 
 def test_a_journal_without_promises_gets_no_step() -> None:

@@ -83,16 +83,20 @@ def on_shared_storage(world: ReplicationWorld) -> None:
 
 CASES: list[tuple[str, Callable[[ReplicationWorld], object], str]] = [
     ("all is well", lambda _world: None, ""),
-    ("its disk is gone", without("pve01"), f"pve02 has the last data of guest 100: pve01 does not have {DISK}"),
+    (
+        "its disk is gone",
+        without("pve01"),
+        f"pve02 has the last copy of the data of guest 100: pve01 does not have volume {DISK}",
+    ),
     ("nobody has any", without("pve01", "pve02"), ""),
-    ("one of two disks is gone", two_disks("pve02"), "pve01 does not have rpool/data/vm-100-disk-1"),
+    ("one of two disks is gone", two_disks("pve02"), "pve01 does not have volume rpool/data/vm-100-disk-1"),
     ("the copy lacks one of two", two_disks("pve01"), ""),
-    ("another disk of that name", of_another_guest, f"pve01 has another {DISK}"),
-    ("a disk of last week", from_an_old_machine, f"pve01 has {DISK} as it was 8d 23h before"),
+    ("another disk of that name", of_another_guest, f"pve01 has a different volume named {DISK}"),
+    ("a disk of last week", from_an_old_machine, f"pve01 has a version of {DISK} that is 8d 23h older"),
     ("a rollback", gone_back, ""),
     ("a second copy as new", another_copy(HOUR), ""),
-    ("a second copy that is older", another_copy(MINUTE), "pve02 has the last data of guest 100"),
-    ("the node does not answer", lambda world: world.kill("pve01"), "pve01 has to answer first"),
+    ("a second copy that is older", another_copy(MINUTE), "pve02 has the last copy of the data of guest 100"),
+    ("the node does not answer", lambda world: world.kill("pve01"), "pve01 could not be read"),
     ("shared storage", on_shared_storage, ""),
     ("shared storage, nobody answers", lambda w: (on_shared_storage(w), w.kill("pve01"), w.kill("pve02")), ""),
 ]
@@ -130,9 +134,7 @@ def test_the_report_names_the_copy_and_the_command(world: ReplicationWorld) -> N
 
     (found,) = [one for one in report_of(world).findings if one.code == "REP-E-0026"]
 
-    assert found.message == (
-        "pve01 does not have the disks of guest 100: the copy on pve02 is 5m old, and the last there is"
-    )
+    assert found.message == ("the disks of guest 100 are missing on pve01: the only replica is on pve02 and is 5m old")
     assert found.fix.endswith("fab guest.switchover --guests 100 --to pve02")
 
 
@@ -154,7 +156,7 @@ def test_a_pool_that_is_not_there_may_only_have_to_be_imported(world: Replicatio
 
     (found,) = [one for one in report_of(world).findings if one.code == "REP-E-0026"]
 
-    assert "pve01 has no pool rpool: if it is only not imported, zpool import" in found.evidence
+    assert "pve01 has no ZFS pool rpool; check with zpool import whether it can be imported" in found.evidence
 
 
 def test_the_status_looks_at_configurations_only_where_a_disk_may_be_missing(world: ReplicationWorld) -> None:

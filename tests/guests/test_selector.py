@@ -96,24 +96,24 @@ def test_what_a_selector_means(text: str, vmids: tuple[int, ...]) -> None:
 @pytest.mark.parametrize(
     ("text", "message", "hint"),
     [
-        ("", "the selector of guests is empty", "100, 100-120"),
-        (" ", "the selector of guests is empty", "100, 100-120"),
-        ("100,", "a term of '100,' is empty", "100, 100-120"),
-        ("100,,101", "a term of '100,,101' is empty", "100, 100-120"),
-        ("100,-", "a term of '100,-' is empty", "100, 100-120"),
-        ("-100", "'-100' only excludes: nothing is selected", "@all,-100"),
-        ("120-100", "the range 120-100 runs backwards", "did you mean 100-120?"),
-        ("0100", "'0100': numbers of guests have no leading zero", ""),
-        ("1-9999999999", "'1-9999999999': numbers of guests go up to 999999999", ""),
-        ("--100", "'--100' is no number, range, name or group of guests", "100, 100-120"),
-        ("web 01", "'web 01' is no number, range, name or group of guests", "100, 100-120"),
-        ("web[01]", "'web[01]' is no number, range, name or group of guests", "100, 100-120"),
-        ("１００", "'１００' is no number, range, name or group of guests", "100, 100-120"),
-        ("@runing", "'@runing' is no group of guests", "did you mean @running?"),
-        ("@tags-prod", "'@tags-prod' is no group of guests", "did you mean @tag-X?"),
-        ("@node-", "'@node-' is no group of guests", "did you mean @node-X?"),
-        ("@", "'@' is no group of guests", "100, 100-120"),
-        ("@tag-pro*", "'@tag-pro*': wildcards stand for names of guests only", ""),
+        ("", "the guest selector is empty", "100, 100-120"),
+        (" ", "the guest selector is empty", "100, 100-120"),
+        ("100,", "guest selector '100,' has an empty term", "100, 100-120"),
+        ("100,,101", "guest selector '100,,101' has an empty term", "100, 100-120"),
+        ("100,-", "guest selector '100,-' has an empty term", "100, 100-120"),
+        ("-100", "guest selector '-100' has only exclusions and selects no guest", "@all,-100"),
+        ("120-100", "VMID range 120-100 ends before it starts", "did you mean 100-120?"),
+        ("0100", "'0100': a VMID cannot have a leading zero", ""),
+        ("1-9999999999", "'1-9999999999': the highest valid VMID is 999999999", ""),
+        ("--100", "'--100' is not a valid VMID, VMID range, guest name or guest group", "100, 100-120"),
+        ("web 01", "'web 01' is not a valid VMID, VMID range, guest name or guest group", "100, 100-120"),
+        ("web[01]", "'web[01]' is not a valid VMID, VMID range, guest name or guest group", "100, 100-120"),
+        ("１００", "'１００' is not a valid VMID, VMID range, guest name or guest group", "100, 100-120"),
+        ("@runing", "'@runing' is not a valid guest group", "did you mean @running?"),
+        ("@tags-prod", "'@tags-prod' is not a valid guest group", "did you mean @tag-X?"),
+        ("@node-", "'@node-' is not a valid guest group", "did you mean @node-X?"),
+        ("@", "'@' is not a valid guest group", "100, 100-120"),
+        ("@tag-pro*", "'@tag-pro*': wildcards are only supported in guest names", ""),
     ],
 )
 def test_what_is_not_well_formed_is_refused_before_anything_is_read(text: str, message: str, hint: str) -> None:
@@ -126,25 +126,25 @@ def test_what_is_not_well_formed_is_refused_before_anything_is_read(text: str, m
 @pytest.mark.parametrize(
     ("text", "message", "hint"),
     [
-        ("102", "there is no guest 102", "did you mean"),
+        ("102", "guest 102 does not exist", "did you mean"),
         ("300-400", "'300-400' matches no guest", ""),
-        ("web1", "there is no guest called 'web1'", "did you mean web01 or web02"),
-        ("all", "there is no guest called 'all'", "did you mean @all?"),
-        ("node", "there is no guest called 'node'", "did you mean @node-X?"),
-        ("100--120", "there is no guest called '100--120'", ""),
-        ("WEB01", "there is no guest called 'WEB01'", ""),
+        ("web1", "there is no guest named 'web1'", "did you mean web01 or web02"),
+        ("all", "there is no guest named 'all'", "did you mean @all?"),
+        ("node", "there is no guest named 'node'", "did you mean @node-X?"),
+        ("100--120", "there is no guest named '100--120'", ""),
+        ("WEB01", "there is no guest named 'WEB01'", ""),
         ("mail*", "'mail*' matches no guest", ""),
         ("@node-three", "'@node-three' matches no guest", ""),
         ("@node-tow", "'@node-tow': the cluster has no such node", "did you mean @node-two?"),
         ("@tag-prdo", "'@tag-prdo': no guest has this tag", "did you mean @tag-prod?"),
-        ("two", "there is no guest called 'two'", "did you mean @node-two?"),
-        ("@pool-prd", "'@pool-prd': there is no such pool", "did you mean @pool-prod"),
+        ("two", "there is no guest named 'two'", "did you mean @node-two?"),
+        ("@pool-prd", "'@pool-prd': no such resource pool", "did you mean @pool-prod"),
         ("@pool-empty", "'@pool-empty' matches no guest", ""),
-        ("@all,-web9", "there is no guest called 'web9'", ""),
+        ("@all,-web9", "there is no guest named 'web9'", ""),
         ("@all,-300-400", "'-300-400' matches no guest", ""),
         ("@all,-@tag-prdo", "'-@tag-prdo': no guest has this tag", "did you mean -@tag-prod?"),
-        ("100,102", "there is no guest 102", ""),
-        ("100,-web01", "the exclusions of '100,-web01' leave nothing of what it selects", ""),
+        ("100,102", "guest 102 does not exist", ""),
+        ("100,-web01", "guest selector '100,-web01' excludes every guest that it selects", ""),
     ],
 )
 def test_every_term_must_match_and_the_error_names_it(text: str, message: str, hint: str) -> None:
@@ -156,8 +156,8 @@ def test_every_term_must_match_and_the_error_names_it(text: str, message: str, h
 def test_a_name_that_several_guests_have_is_refused_in_both_directions() -> None:
     twins = (*GUESTS, guest(901, "web01"))
 
-    assert refusal("web01", twins) == ("2 guests are called 'web01': 100, 901", "say which, by number")
-    assert refusal("@all,-web01", twins)[0] == "2 guests are called 'web01': 100, 901"
+    assert refusal("web01", twins) == ("2 guests are named 'web01': 100, 901", "select the guest by its VMID")
+    assert refusal("@all,-web01", twins)[0] == "2 guests are named 'web01': 100, 901"
     assert chosen("web01*", twins) == (100, 901)
 
 
@@ -200,15 +200,15 @@ def test_a_term_that_matches_nothing_for_lack_of_knowledge_says_so() -> None:
 
     assert refusal("@running", dead) == (
         "'@running' matches no guest",
-        "not known of 1 guest, because nobody could say: 300",
+        "1 guest could not be checked against the selector: 300",
     )
-    assert "nobody could say: 300" in refusal("@tag-prod", dead)[1]
+    assert "could not be checked against the selector: 300" in refusal("@tag-prod", dead)[1]
 
 
 def test_pools_that_nobody_could_read_cannot_be_asked_for() -> None:
     assert refusal("@pool-prod", pools=None) == (
-        "'@pool-prod': no node could say which pools there are",
-        "select by number or name",
+        "'@pool-prod': the resource pools could not be read on any node",
+        "select the guests by VMID or name",
     )
     assert chosen("@all", pools=None) == ALL
 

@@ -206,13 +206,13 @@ def test_the_plan_of_a_relocation_says_that_ha_forces_only_a_vm_off(sid: str, fo
 
     (step,) = plan(stage, RelocateGuest(sid, "pve03")).steps
 
-    assert ("HA forces a VM off after 60 s" in step.title) is forced
-    assert ("is not forced off" in step.title) is not forced
+    assert ("HA stops a VM by force after 60 s" in step.title) is forced
+    assert ("does not stop it by force" in step.title) is not forced
 
 
 @pytest.mark.parametrize("way", ["restart", "stop"])
 def test_the_plan_of_a_recovery_says_that_ha_forces_a_vm_off(way: str, tmp_path: Path) -> None:
-    assert "HA forces a VM off after 60 s" in plan(given_up(tmp_path), RecoverGuest("100", way)).steps[0].title
+    assert "HA stops a VM by force after 60 s" in plan(given_up(tmp_path), RecoverGuest("100", way)).steps[0].title
 
 
 def test_a_recovery_whose_start_fails_again_does_not_block_the_next_recovery(tmp_path: Path) -> None:

@@ -58,22 +58,23 @@ def test_the_guests_at_80_columns(monkeypatch: pytest.MonkeyPatch) -> None:
 
     assert printed.startswith(
         """\
-CRITICAL  lab: pve02 is down: no answer, and no peer sees it, and 1 more
+CRITICAL  lab: pve02 appears to be down, and 1 more
 
 VMID  TYPE  NAME   NODE   STATE    MEMORY  CPU  SNAPS  NOTES        TAGS
  100  qemu  web01  pve01  running      2G    2      5  HA           prod web
  101  lxc   dns    pve02  ?          512M  all      1  lock backup  -
  102  qemu  -      pve03  stopped    1.5G    1      -  template     -
-3 of 3 guests: 1 running, 1 stopped, 1 unknown; 2 of 3 nodes read,
-2026-11-21T03:21:04Z
+3 of 3 guests: 1 running, 1 stopped, 1 unknown; 2 of 3 nodes read, 2026-11-21
+03:21:04 UTC
 
-not shown: POOL; --wide shows all
+hidden columns: POOL; --wide shows all
 
 1 critical finding, 1 warning
-CRITICAL  pve02 is down: no answer, and no peer sees it  [NOD-E-0001]
+CRITICAL  pve02 appears to be down: unreachable over SSH and offline in corosync
+          [NOD-E-0001]
 """
     )
-    assert "WARNING   guest 101 is locked (backup), and pve02 is down  [GST-W-0004]\n" in printed
+    assert "WARNING   guest 101 is locked (backup), but pve02 is down  [GST-W-0004]\n" in printed
 
 
 def test_the_snapshots_at_80_columns(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -82,7 +83,7 @@ def test_the_snapshots_at_80_columns(monkeypatch: pytest.MonkeyPatch) -> None:
 
     assert text(snapshot_list(world.listing(), parse("@all")), monkeypatch) == (
         """\
-OK  lab: 3 of 3 nodes, nothing wrong with snapshots
+OK  lab: 3 of 3 nodes, no problems found with snapshots
 
 SNAPSHOT                        AGE  NOTES        DESCRIPTION
 VM 100 web01 on pve01
@@ -96,10 +97,10 @@ CT 101 dns on pve02                  lock backup
   |- autodaily261101000000      40s  automatic
   `- current                                      you are here
 
-6 snapshots (1 with RAM) on 2 of 3 guests; 3 of 3 nodes read,
-2026-11-21T03:21:04Z
+6 snapshots (1 with RAM) on 2 of 3 guests; 3 of 3 nodes read, 2026-11-21
+03:21:04 UTC
 
-Nothing wrong was found.
+No problems found.
 """
     )
 
@@ -125,7 +126,8 @@ def test_no_line_is_wider_than_the_terminal(build: object, width: int, monkeypat
     world.ct(104, "pve03", snapshot("s", 1, description="長い説明" * 30), name="c")
     lines = fitting(text(build(world.listing(), parse("@all")), monkeypatch, width))  # type: ignore[operator]
 
-    assert max(len(line) + sum(ord(sign) > 0x2E80 for sign in line) for line in lines) <= width
+    wrapped = [line for line in lines if not line.lstrip().startswith("fab ")]  # Commands stay whole, for pasting.
+    assert max(len(line) + sum(ord(sign) > 0x2E80 for sign in line) for line in wrapped) <= width
     assert not [line for line in lines if line != line.rstrip()]
 
 
@@ -156,7 +158,7 @@ def test_one_nodes_view_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
     printed = text(guest_list(world.listing(here="pve01"), parse("@all")), monkeypatch)
 
     assert "1 of 3 nodes read" in printed
-    assert "Nothing wrong in the view of pve01; the other nodes were not seen." in printed
+    assert "No problems found from pve01; the other nodes were not checked." in printed
 
 
 def test_json_has_null_for_what_was_not_seen() -> None:

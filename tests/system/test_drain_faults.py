@@ -77,7 +77,8 @@ def test_who_is_bound_to_the_node_keeps_everybody_there_until_it_may_be_shut_dow
         for allowed in ((), ("--eject",)):
             refused = operator.fab("node.drain", SPARE, *allowed, "--yes", PVEFLEET_STATE=str(tmp_path / "none"))
             assert refused.exit == REFUSED, refused.err
-            assert f"DRN-E-0001:{SPARE}" in refused.err
+            assert "blocked by DRN-E-0001" in refused.err
+            assert f"cannot be migrated off {SPARE}" in refused.out
         assert running(lab) == before
         assert "a.iso" in sh(lab, SPARE, "qm config 104")[1]
         assert ha.until(is_well).node(SPARE)["maintenance"] == "no"
@@ -137,7 +138,7 @@ def test_a_node_that_does_not_come_back_keeps_the_next_one_up(
     assert eventually(lambda: ha.boots()[lost] > boots[lost], 60)
     lab.kill(lost)
 
-    rebooting.until_waiting("reboot/", why=f"{lost} does not answer")
+    rebooting.until_waiting("reboot/", why=f"{lost} is unreachable")
     second = operator.fab("node.reboot", other, "--yes", PVEFLEET_STATE=str(tmp_path / "second"))
     assert second.exit == REFUSED, second.err
     rebooting.process.send_signal(signal.SIGINT)
@@ -169,7 +170,7 @@ def test_nobody_is_moved_to_a_node_that_somebody_else_empties_meanwhile(
     with standing_still(rebooting):
         assert sh(lab, MANY, maintenance.format("enable"))[0] == 0
         ha.until(lambda ran: ran.exit in (0, 4) and ran.node(other)["maintenance"] in ("draining", "drained"))
-    rebooting.until_waiting("move/105", why=f"the HA manager calls {other} maintenance")
+    rebooting.until_waiting("move/105", why=f"the CRM reports the state of {other} as maintenance")
 
     # HA may have begun to move its container before: that is a short stop.
     assert eventually(lambda: running(lab).keys() == guests, SETTLES), running(lab)

@@ -120,7 +120,9 @@ def test_a_node_dies_and_comes_back_and_nothing_is_lost_but_what_was_said(
     rows = {one["guest"]: one for one in plan.document["guests"]}
     assert {vmid: row["target"] for vmid, row in rows.items()} == LOST
     confirmation = plan.document["confirmation"]
-    assert confirmation == f"pve02, lose {max(row['lost'] for row in rows.values())} s or more"
+    assert confirmation == "pve02, accept data loss"
+    worst = max(row["lost_at_most"] for row in rows.values())
+    assert plan.document["impact"][-1].startswith(f"worst-case data loss: {worst} s of writes")
     done = operator.fab("guest.failover", "--lost", "pve02", "--confirm", confirmation, **state)
     assert done.exit == 0, done.err
 

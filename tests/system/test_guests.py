@@ -81,11 +81,11 @@ def test_selectors_pick_from_the_real_cluster(operator: Operator) -> None:
 @pytest.mark.parametrize(
     ("selector", "said"),
     [
-        ("", "the selector of guests is empty"),
+        ("", "the guest selector is empty"),
         ("@runing", "did you mean @running?"),
-        ("99", "there is no guest 99"),
+        ("99", "guest 99 does not exist"),
         ("@node-pve77", "the cluster has no such node"),
-        ("@all,-nobody", "there is no guest called 'nobody'"),
+        ("@all,-nobody", "there is no guest named 'nobody'"),
     ],
 )
 @pytest.mark.parametrize("command", ["guest.list", "snapshot.list"])

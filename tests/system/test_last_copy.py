@@ -35,11 +35,12 @@ def test_a_guest_whose_disks_are_gone_runs_on_from_its_copy(operator: Operator, 
     status = fab("cluster.status", "--json", exit_=5)
     (gone,) = [one for one in status.document["findings"] if one["severity"] == "critical"]
     assert (gone["code"], gone["subject"]) == ("REP-E-0026", "101")
-    native = gone["fix"].partition("fab ")[2].split()
+    native = gone["commands"][-1].removeprefix("fab ").split()
     assert native == ["guest.switchover", "--guests", "101", "--to", "pve03"]
 
     refused = fab("replication.delete", "101-0", "--confirm", "delete the copy of 101-0", exit_=3)
-    assert "JOB-E-0012:101" in refused.err
+    assert "blocked by JOB-E-0012" in refused.err
+    assert "the data of guest 101" in refused.out
     fab("replication.delete", "101-0", "--accept", "JOB-E-0012:101=no matter", "--plan", exit_=2)
 
     fab(*native, "--confirm", "run 101 from copies")

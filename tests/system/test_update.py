@@ -82,7 +82,10 @@ def test_a_dpkg_that_was_killed_is_mended_and_the_run_goes_on(
     # Now its gate refuses, and nothing is tried.
     code, lines, _ = Changing(operator.hosts, tmp_path / "two", "run.resume", "--yes").end()
     (step,) = [one for one in lines[-1]["steps"] if one["phase"] == "refused"]
-    mends = f"packages are half installed on {NODE}: dpkg; on {NODE}: dpkg --configure -a"
+    mends = (
+        f"packages are only partially installed on {NODE}: dpkg; complete the installation on {NODE}: dpkg "
+        "--configure -a"
+    )
     assert (code, step["id"], step["why"]) == (20, f"upgrade/{NODE}", mends)
 
     assert lab.exec(NODE, ["dpkg", "--configure", "-a"])[0] == 0

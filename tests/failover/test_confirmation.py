@@ -1,0 +1,101 @@
+"""The text that confirms a failover, and the data loss that is shown above the prompt."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from pvefleet.app.consent import agree_to
+from pvefleet.core.errors import Refused
+from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.planning import Planned
+from pvefleet.failover.checks import Start
+from pvefleet.findings.failover import COPY_AFTER_LOSS
+from pvefleet.fleet.environment import Environment
+from tests.failover.test_failover import FAILOVER, planned, staged
+from tests.support.failover_stage import FailoverStage, does
+from tests.support.failover_world import FailoverWorld
+
+
+@pytest.fixture
+def stage(tmp_path: Path) -> FailoverStage:
+    return staged(tmp_path / "stage")
+
+
+def is_confirmed_by(plan: Planned, text: str) -> bool:
+    alternatives = plan.procedure.alternative_confirmations(plan.premise)
+    try:
+        agree_to(
+            plan.report,
+            yes=True,
+            confirm=text,
+            environment=Environment({}, interactive=False),
+            alternatives=alternatives,
+        )
+    except Refused:
+        return False
+    return True
+
+
+@pytest.mark.parametrize("age", [4, 208])
+def test_the_confirmation_does_not_depend_on_the_age_of_the_replica(tmp_path: Path, age: int) -> None:
+    world = FailoverWorld()
+    world.guest(100, {"pve03": age})
+
+    report = planned(FailoverStage(tmp_path / "stage", world, does).process("one")).report
+
+    assert report.confirmation == "pve02 is off, accept data loss"
+
+
+def test_the_impact_shows_the_upper_bound_of_the_loss(stage: FailoverStage) -> None:
+    report = planned(stage.process("one")).report
+
+    assert max(row.lost_at_most or 0 for row in report.guests) == 720
+    assert report.impact == (
+        "started on another node: VM 100, VM 101",
+        "not moved by this run: VM 102",
+        "worst-case data loss: about 12m of writes (VM 100)",
+    )
+
+
+def test_the_impact_names_guests_that_stay_stopped(stage: FailoverStage) -> None:
+    failover = replace(FAILOVER, wish=replace(FAILOVER.wish, start=Start.NONE))
+
+    assert planned(stage.process("one"), failover).report.impact[0] == "moved but not started: VM 100, VM 101"
+
+
+@pytest.mark.parametrize(
+    ("text", "accepted"),
+    [
+        ("pve02 is off, accept data loss", True),
+        ("pve02 is off, lose 120 s or more", True),
+        ("pve02 is off, lose 60 s or more", False),
+        ("pve02 is off, lose 120 s", False),
+        ("pve02 is off, lose 0 s", False),
+        ("pve02 is off", False),
+        ("pve02, accept data loss", False),
+    ],
+)
+def test_the_text_of_release_0_2_confirms_only_the_planned_loss(
+    stage: FailoverStage, text: str, accepted: bool
+) -> None:
+    assert is_confirmed_by(planned(stage.process("one")), text) is accepted
+
+
+def test_the_text_of_release_0_2_has_the_exact_loss_if_the_time_of_the_power_off_is_known(stage: FailoverStage) -> None:
+    plan = planned(stage.process("one"), replace(FAILOVER, wish=replace(FAILOVER.wish, died=stage.now - 3600)))
+
+    assert is_confirmed_by(plan, "pve02 is off, lose 120 s")
+
+
+def test_an_unknown_loss_needs_its_own_confirmation(stage: FailoverStage) -> None:
+    stage.cluster.guest(103, {"pve03": -40})
+    stage.cluster.ha.agents.pop("pve02")
+
+    plan = planned(stage.process("one"), FAILOVER, Accept(COPY_AFTER_LOSS, "103", "test VM"))
+
+    assert plan.report.impact[-1] == "worst-case data loss is unknown: VM 103"
+    assert is_confirmed_by(plan, "pve02 is off, lose nobody knows how much")
+    assert not is_confirmed_by(plan, "pve02 is off, accept data loss")
