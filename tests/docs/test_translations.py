@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import string
 
 from babel.messages.extract import extract_from_dir
@@ -33,6 +34,14 @@ def test_the_french_texts_are_complete() -> None:
     assert all([f[1] for f in fields(english)] == [f[1] for f in fields(french)] for english, french in texts.items())
 
 
+def test_a_translation_keeps_the_commands_of_its_text() -> None:
+    with (LOCALE / "fr/LC_MESSAGES/pvefleet.po").open("rb") as file:
+        texts = {str(message.id): str(message.string) for message in read_po(file) if message.id}
+
+    commands = re.compile(r"`[^`]+`").findall
+    assert [english for english, french in texts.items() if commands(english) != commands(french)] == []
+
+
 def test_a_text_is_found_in_its_language() -> None:
-    assert translator("fr")("Which node begins it?") == "Quel nœud le crée ?"
-    assert translator("en")("Which node begins it?") == "Which node begins it?"
+    assert translator("fr")("Cluster: {name}") == "Cluster : {name}"
+    assert translator("en")("Cluster: {name}") == "Cluster: {name}"
