@@ -121,7 +121,7 @@ def test_the_status_page_has_every_line_and_cell_of_the_terminal() -> None:
 
 def drill_rows(*guests: GuestDrill, rpo: float | None = 600) -> list[str]:
     report = drill(with_a_dead_node().facts(*READS), "", Objectives(rpo), {})
-    return re.findall(r"<tr class=.*?</tr>", drill_page(replace(report, guests=guests)), re.DOTALL)
+    return re.findall(r"<tbody class=.*?</tbody>", drill_page(replace(report, guests=guests)), re.DOTALL)
 
 
 def replicated(vmid: int, age: int) -> GuestDrill:
@@ -131,9 +131,9 @@ def replicated(vmid: int, age: int) -> GuestDrill:
 def test_the_drill_lists_unprotected_guests_first_and_with_a_full_bar() -> None:
     first, second = drill_rows(replicated(100, 60), GuestDrill(101, "", "pve01", Way.NONE))
 
-    assert first.startswith('<tr class="bad"><td><strong>101')
+    assert first.startswith('<tbody class="guest bad">\n<tr><td><strong>101')
     assert 'class="bad total" style="left: 0.0%; width: 100.0%"' in first
-    assert second.startswith('<tr class="good"><td><strong>100')
+    assert second.startswith('<tbody class="guest good">\n<tr><td><strong>100')
 
 
 @pytest.mark.parametrize(("age", "style", "width"), [(60, "good", 5.0), (900, "warn", 75.0), (86400, "bad", 100.0)])
