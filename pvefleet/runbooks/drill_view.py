@@ -72,7 +72,7 @@ def _row(guest: GuestDrill, report: DrillReport) -> _Row:
     age, seconds = guest.age_seconds, guest.recovery_seconds
     rpo = rto = _Measure("?", "unseen")
     if age is not None and age >= 0:
-        rpo = _measure("0" if guest.moment is None else span(age), age, report.rpo_seconds)
+        rpo = _measure("0" if guest.moment is None else duration(age), age, report.rpo_seconds)
     if seconds is not None:
         rto = _measure(f"{'' if guest.measured else '~'}{duration(seconds)}", seconds, report.rto_seconds)
     return _Row(guest, method, rpo, rto)
