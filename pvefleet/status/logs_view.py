@@ -40,7 +40,7 @@ def print_logs(report: LogsReport, console: Console) -> Iterator[None]:
         if source.error and not source.told:
             console.print(Text(source.error, "bad"), soft_wrap=True)
         elif source.cut and not older:
-            text = f"{source.node}: showing only the newest {source.lines} messages; use --lines to see more"
+            text = f"{source.node}: showing only the newest {count(source.lines, 'message')}; use --lines to see more"
             console.print(Text(text, "warn"), soft_wrap=True)
     if older:
         console.print(Text(_not_shown(report.nodes, older, errors), "hint"), soft_wrap=True)

@@ -31,12 +31,12 @@ def states(**counts: int) -> Callable[[DrainWorld], object]:
     [
         (lambda world: ceph(world).flags.append("noout"), ""),
         (states(active_clean_scrubbing_deep=2, active_clean_remapped=1), ""),
-        (states(stale_active_clean=2), "2 placement groups of Ceph: stale+active+clean"),
-        (states(active_clean_inconsistent=1), "1 placement group of Ceph: active+clean+inconsistent"),
-        (states(unknown=33), "33 placement groups of Ceph: unknown"),
-        (lambda world: ceph(world).down.append(4), "down in Ceph: osd.4"),
-        (lambda world: world.kill("pve03"), "only 2 of Ceph's 3 monitors are in quorum"),
-        (lambda world: (world.kill("pve03"), world.kill("pve02")), "Ceph gives no answer: ceph status did not answer"),
+        (states(stale_active_clean=2), "Ceph has 2 placement groups in state stale+active+clean"),
+        (states(active_clean_inconsistent=1), "Ceph has 1 placement group in state active+clean+inconsistent"),
+        (states(unknown=33), "Ceph has 33 placement groups in state unknown"),
+        (lambda world: ceph(world).down.append(4), "Ceph OSDs are down: osd.4"),
+        (lambda world: world.kill("pve03"), "only 2 of 3 Ceph monitors are in quorum"),
+        (lambda world: (world.kill("pve03"), world.kill("pve02")), "could not query Ceph: ceph status timed out"),
     ],
     ids=["noout", "scrubbing", "stale", "inconsistent", "unknown", "an OSD is down", "a monitor away", "no quorum"],
 )
@@ -57,10 +57,10 @@ def test_an_osd_that_is_out_is_missed_only_where_it_was_in_before() -> None:
 
     assert ceph_health.osds_up(facts).met
     assert ceph_health.osds_there(facts) == (0, 1, 2, 3, 5)
-    assert ceph_health.osds_up(facts, before=(0, 4)).why == "down in Ceph: osd.4"
+    assert ceph_health.osds_up(facts, before=(0, 4)).why == "Ceph OSDs are down: osd.4"
 
     ceph(world).down.clear()
-    assert ceph_health.osds_up(seen(world), before=(0, 4)).why == "taken out of Ceph: osd.4"
+    assert ceph_health.osds_up(seen(world), before=(0, 4)).why == "Ceph OSDs are marked out: osd.4"
 
 
 def removed(world: DrainWorld) -> None:
@@ -72,11 +72,17 @@ def removed(world: DrainWorld) -> None:
     ("happens", "why"),
     [
         (lambda world: None, ""),
-        (lambda world: setattr(ceph(world), "min_size", 3), "without the OSDs of pve02, 33 placement groups would be"),
-        (lambda world: world.kill("pve03"), "without the OSDs of pve02, 33 placement groups would be offline"),
-        (lambda world: ceph(world).mons.remove("pve03"), "Ceph's monitors would lose quorum without pve02: not enough"),
-        (lambda world: world["pve02"].overrides.update({"ceph-stop-osds": (124, "", "")}), "Ceph gives no answer"),
-        (removed, "Ceph gives no answer: ceph mon ok-to-stop: neither yes nor no"),
+        (
+            lambda world: setattr(ceph(world), "min_size", 3),
+            "stopping the OSDs on pve02 would take 33 placement groups",
+        ),
+        (lambda world: world.kill("pve03"), "stopping the OSDs on pve02 would take 33 placement groups offline"),
+        (
+            lambda world: ceph(world).mons.remove("pve03"),
+            "the Ceph monitors would lose quorum without pve02: not enough",
+        ),
+        (lambda world: world["pve02"].overrides.update({"ceph-stop-osds": (124, "", "")}), "could not query Ceph"),
+        (removed, "could not query Ceph: ceph mon ok-to-stop: unrecognized result"),
     ],
     ids=["well", "min_size", "another is away", "two monitors", "no manager", "a removed monitor"],
 )
@@ -95,7 +101,7 @@ def test_states_that_ceph_does_not_know_are_no_yes() -> None:
     told = '{"ok_to_stop":false,"osds":[2,3],"num_ok_pgs":12,"num_not_ok_pgs":0,"unknown_pgs":["4.0"]}'
     world["pve02"].overrides["ceph-stop-osds"] = (11, f"\n{told}\n", "Error EAGAIN: 1 pgs have unknown state")
 
-    assert "does not know the state" in ceph_health.may_stop(seen(world), node="pve02").why
+    assert "in an unknown state" in ceph_health.may_stop(seen(world), node="pve02").why
 
 
 def test_without_ceph_every_node_may_go() -> None:

@@ -22,12 +22,12 @@ SILENT = (124, "", "")
         ({}, ""),
         ({"pve01": OTHER, "pve02": OTHER, "pve03": OTHER}, ""),
         ({"pve01": GONE, "pve02": GONE, "pve03": GONE}, ""),
-        ({"pve02": GONE}, "/etc/corosync/authkey is missing on pve02: pve02 would not find the others again"),
-        ({"pve01": GONE}, "/etc/corosync/authkey is missing on pve01: pve02 would not find the others again"),
-        ({"pve02": OTHER}, "/etc/corosync/authkey differs between pve02 and pve01: pve02 would not find"),
-        ({"pve03": OTHER}, "/etc/corosync/authkey differs between pve02 and pve03: pve02 would not find"),
-        ({"pve02": SILENT}, "/etc/corosync/authkey on pve02 was not read"),
-        ({"pve03": SILENT}, "/etc/corosync/authkey on pve03 was not read"),
+        ({"pve02": GONE}, "/etc/corosync/authkey is missing on pve02: pve02 could not rejoin the cluster"),
+        ({"pve01": GONE}, "/etc/corosync/authkey is missing on pve01: pve02 could not rejoin the cluster"),
+        ({"pve02": OTHER}, "/etc/corosync/authkey differs between pve02 and pve01: pve02 could not rejoin"),
+        ({"pve03": OTHER}, "/etc/corosync/authkey differs between pve02 and pve03: pve02 could not rejoin"),
+        ({"pve02": SILENT}, "/etc/corosync/authkey on pve02 could not be read"),
+        ({"pve03": SILENT}, "/etc/corosync/authkey on pve03 could not be read"),
     ],
 )
 def test_a_node_comes_back_only_with_the_key_that_every_node_has(
@@ -69,13 +69,13 @@ def test_a_cable_between_two_others_is_no_fault_of_a_nodes_own_links() -> None:
     ("how", "why"),
     [
         (lambda ha: None, ""),
-        (lambda ha: ha.manager["node_status"].update(pve02="unknown"), "the HA manager sees pve02 as unknown"),
-        (lambda ha: ha.manager["node_status"].pop("pve02"), "the HA manager does not know pve02"),
-        (lambda ha: ha.agents.pop("pve02"), "no report of the HA agent of pve02 was read"),
-        (lambda ha: ha.agents["pve02"].update(state="lost_agent_lock"), "the HA agent of pve02 has lost its lock"),
-        (lambda ha: ha.agent_ages.update(pve02=40), "the HA agent of pve02 has not reported for 40 s"),
-        (lambda ha: ha.agent_ages.update(pve02=-400), "the HA agent of pve02 has reported in the future"),
-        (lambda ha: setattr(ha, "manager_age", 600), "the HA manager does not report"),
+        (lambda ha: ha.manager["node_status"].update(pve02="unknown"), "the HA manager reports pve02 in state unknown"),
+        (lambda ha: ha.manager["node_status"].pop("pve02"), "pve02 is not listed in the HA manager status"),
+        (lambda ha: ha.agents.pop("pve02"), "the status of the HA LRM on pve02 could not be read"),
+        (lambda ha: ha.agents["pve02"].update(state="lost_agent_lock"), "the HA LRM on pve02 has lost its agent lock"),
+        (lambda ha: ha.agent_ages.update(pve02=40), "the HA LRM on pve02 has not updated its status for 40 s"),
+        (lambda ha: ha.agent_ages.update(pve02=-400), "the HA LRM status of pve02 has a future timestamp"),
+        (lambda ha: setattr(ha, "manager_age", 600), "the HA manager (CRM) is not updating its status"),
     ],
 )
 def test_ha_is_settled_once_everybody_reports(how: Callable[[HaState], object], why: str) -> None:
@@ -97,8 +97,8 @@ def test_where_nothing_is_under_ha_it_is_settled() -> None:
     ("state", "why", "passes"),
     [
         ("running", "", False),
-        ("hung", "/etc/pve on pve02 did not answer", True),
-        ("stopped", "/etc/pve on pve02 is not there", False),
+        ("hung", "reading /etc/pve on pve02 timed out", True),
+        ("stopped", "/etc/pve is not mounted on pve02", False),
         ("read-only", "/etc/pve on pve02 is read-only", False),
     ],
 )

@@ -36,4 +36,6 @@ def test_which_of_two_nodes_is_the_stranger_quorum_decides() -> None:
     (finding,) = identity_findings(world.facts())
 
     assert finding.subject == "pve02"
-    assert finding.evidence == ("pve02 has authkey aaaaaaaaaaaa, the others have authkey bbbbbbbbbbbb",)
+    assert finding.evidence == (
+        "cluster fingerprint: authkey aaaaaaaaaaaa on pve02, authkey bbbbbbbbbbbb on other nodes",
+    )

@@ -17,7 +17,7 @@ def test_the_node_that_all_others_miss_is_the_one_finding() -> None:
     found = [one for one in status_report(world.facts()).findings if one.code == "PMX-W-0004"]
 
     assert [one.subject for one in found] == ["pve03"]
-    assert found[0].message == "pmxcfs on pve03 is not connected to that on pve01, pve02, pve04"
+    assert found[0].message == "pmxcfs on pve03 is disconnected from pmxcfs on pve01, pve02, pve04"
 
 
 def test_a_stopped_pmxcfs_is_its_own_finding_and_not_the_others() -> None:

@@ -123,7 +123,7 @@ def test_one_of_three_may_stop_and_one_of_two_may_not() -> None:
     assert may_stop(CorosyncWorld(3).facts(), node="pve02").met
     verdict = may_stop(CorosyncWorld(2).facts(), node="pve02")
     assert not verdict.met
-    assert "pve01: 1 votes, 2 needed" in verdict.why
+    assert "pve01: 1 vote would remain, quorum needs 2" in verdict.why
 
 
 def test_no_second_one_stops_while_one_is_away() -> None:

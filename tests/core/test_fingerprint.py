@@ -62,7 +62,7 @@ def test_nodes_that_may_join_later_have_no_say() -> None:
 
 
 def test_a_replaced_key_is_told_from_another_cluster() -> None:
-    assert "its key was replaced since" in judge(MEMBER, {"pve01": mark(OTHER, CA)}, ["pve01"]).why
+    assert "the authkey was replaced" in judge(MEMBER, {"pve01": mark(OTHER, CA)}, ["pve01"]).why
     assert "replaced" not in judge(MEMBER, {"pve01": STRANGER}, ["pve01"]).why
 
 

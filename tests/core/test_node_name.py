@@ -49,4 +49,4 @@ def test_a_slip_of_the_keys_is_answered_with_its_node(typed: str) -> None:
     ],
 )
 def test_what_may_be_another_nodes_name_is_answered_with_all(typed: str, known: list[str]) -> None:
-    assert hint_at(typed, known) == f"known: {', '.join(known)}"
+    assert hint_at(typed, known) == f"known names: {', '.join(known)}"

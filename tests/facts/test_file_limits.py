@@ -68,7 +68,7 @@ def state_size_of_first_file(box: Path, size: int) -> None:
         ("x/big", 1200 * MB, tarfile.REGTYPE, "limit of 300 MB"),
         ("x/etc/pve/storage.cfg", 200 * MB, tarfile.REGTYPE, "limit of 128 MB"),
         ("x/manifest.json", 100 * MB, tarfile.REGTYPE, "limit of 5 MB"),
-        ("x/name", 200 * MB, tarfile.GNUTYPE_LONGNAME, "neither a black box nor a backup"),
+        ("x/name", 200 * MB, tarfile.GNUTYPE_LONGNAME, "not a black box or the configuration backup"),
     ],
 )
 def test_a_backup_is_refused_by_the_size_in_its_header(
@@ -100,7 +100,7 @@ def test_a_black_box_that_understates_a_size_is_not_unpacked(folder: Path) -> No
     os.truncate(folder / "pve01/members.out", 40 * MB)
     state_size_of_first_file(box := zipped(folder, "pve01/members.out"), 100)
 
-    with refused("neither a black box nor a backup"):
+    with refused("not a black box or the configuration backup"):
         offline.load(box)
 
 
@@ -127,7 +127,7 @@ def name_another_file(folder: Path) -> None:
     [
         (nest_frame, "nested too deeply"),
         (repeat_node, "limit of 256 nodes"),
-        (name_another_file, "not the name of a node and a source"),
+        (name_another_file, "not a valid node and source name"),
         (lambda folder: os.truncate(folder / "look.json", 3 * MB), "limit of 2 MB"),
         (lambda folder: (folder / "look.json").write_text("[]"), "expected a JSON object"),
     ],
@@ -155,7 +155,7 @@ def test_compressed_guest_configurations_count_at_their_unpacked_size(folder: Pa
     os.truncate(folder / "pve01/members.out", 290 * MB)
     (folder / "pve01/guest-configs.out").write_bytes(b"own pve01\n" + gzip.compress(bytes(11 * MB), 1))
 
-    with refused("unpacked, exceeds the limit of 300 MB"):
+    with refused("unpacked size of .* exceeds the limit of 300 MB"):
         recording.load(folder, frozenset())
 
 

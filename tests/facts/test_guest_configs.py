@@ -245,7 +245,7 @@ def test_a_file_that_tar_had_to_fill_up_with_zeros_is_not_taken_for_whole(machin
     machine.stand_on("pve03")
     (machine.pve / "nodes/pve03/qemu-server/102.conf").write_bytes(b"name: web\n\0\0\0\0")
 
-    assert machine.files().files[0].problem == "it was replaced while it was read"
+    assert machine.files().files[0].problem == "the file was replaced while it was being read"
 
 
 @pytest.mark.parametrize("cut", [1, 20, 200])

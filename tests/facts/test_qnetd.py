@@ -66,7 +66,7 @@ def test_a_node_says_what_it_has_and_what_the_server_said_to_it(tmp_path: Path) 
 
 @pytest.mark.parametrize(
     ("said", "why"),
-    [("echo 'root@192.0.2.100: Permission denied (publickey).' >&2", "Permission denied"), ("", "no answer")],
+    [("echo 'root@192.0.2.100: Permission denied (publickey).' >&2", "Permission denied"), ("", "no response")],
 )
 def test_a_login_that_is_refused_is_told_with_its_reason(tmp_path: Path, said: str, why: str) -> None:
     seen = look(Shell(tmp_path, ssh=f"{said}\nexit 255", timeout='shift; case $1 in bash) exit 1 ;; esac; exec "$@"'))

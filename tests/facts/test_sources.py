@@ -47,7 +47,7 @@ def test_a_source_that_prints_without_end_is_stopped_and_costs_no_other_answer()
 
     for name in ("flood", "piped"):
         seen = answers.read(name, "journalctl", str)
-        assert seen.problem == Problem(ProblemKind.FAILED, "journalctl printed without end")
+        assert seen.problem == Problem(ProblemKind.FAILED, "journalctl exceeded the output size limit")
         assert answers.by_name[name].stdout == b""
     assert answers.by_name["other"].stdout == b"yes\n"
 

@@ -142,4 +142,4 @@ def test_what_is_no_snapshot_is_named_and_no_traceback() -> None:
     problem = replication.held(answers).problem
 
     assert problem is not None
-    assert "not the name of a snapshot: 'rpool/data/vm-100-disk-0'" in problem.message
+    assert "expected a snapshot name: 'rpool/data/vm-100-disk-0'" in problem.message

@@ -810,7 +810,7 @@ def test_a_finding_is_there_with_its_cause_and_not_without(case: Case) -> None:
     for one in after:
         assert one.subject
         assert one.message
-        assert objection(one.fix) == ""
+        assert objection(one) == ""
 
 
 def test_every_finding_of_a_report_has_its_case() -> None:

@@ -62,29 +62,32 @@ PLACEHOLDER = re.compile(r"\{([a-z]+)\}")
 @pytest.mark.parametrize(
     ("fix", "why"),
     [
-        ("Look again in ten seconds.", "there is no command"),
-        ("fab cluster.status", ""),
-        ("Who is away: fab cluster.status", ""),
-        ("fab cluster.status says who is away", "No idea what 'says' is!"),
-        ("See fab cluster.status. Then restart it", "No idea what 'cluster.status.' is!"),
-        ("fab cluster.state", "there is no cluster.state"),
-        ("On pve02: systemctl start pve-cluster", ""),
-        ("If it stays so, on pve02: systemctl start pve-cluster; journalctl -n 50", ""),
-        ("On pve02: start pve-cluster", "start is no program"),
-        ("On pve02: systemctl start pve-cluster.", "ends in a full stop"),
-        ("fab replication.create GUEST NODE", "is no real name"),
-        ("fab cluster.qdevice-setup IP --install", ""),
-        ("Correct hosts.toml, then: fab cluster.nodes", ""),
+        ("Check again in ten seconds.", "there is no command"),
+        ("`pvefleet cluster.status`", ""),
+        ("List the offline nodes: `pvefleet cluster.status`", ""),
+        ("List the offline nodes: pvefleet cluster.status", "a command is not marked"),
+        ("`pvefleet cluster.status lists nodes`", "lists"),
+        ("Run `pvefleet cluster.status`. Then restart the node", "does not end in a command"),
+        ("`pvefleet cluster.state`", "there is no cluster.state"),
+        ("Start pmxcfs on pve02: `systemctl start pve-cluster`", ""),
+        ("If this persists, on pve02: `systemctl start pve-cluster; journalctl -n 50`", ""),
+        ("On pve02: `start pve-cluster`", "start is no program"),
+        ("On pve02: `systemctl start pve-cluster.`", "ends in a full stop"),
+        ("`pvefleet replication.create GUEST NODE`", "is no real name"),
+        ("`pvefleet cluster.qdevice-setup IP --install`", ""),
+        ("Correct hosts.toml, then: `pvefleet cluster.nodes`", ""),
     ],
 )
 def test_what_a_fix_has_to_be(fix: str, why: str) -> None:
-    assert (why in objection(fix)) if why else objection(fix) == ""
+    found = objection(SERVICE_DOWN.finding("pve02", "a message", fix=fix))
+
+    assert (why in found) if why else found == ""
 
 
 @pytest.mark.parametrize("kind", CATALOGUE, ids=str)
 def test_every_fix_ends_in_a_command_to_paste(kind: Kind) -> None:
     assert set(PLACEHOLDER.findall(kind.fix)) <= {"subject", *REAL}
-    assert objection(kind.finding("pve02", "it is so", **REAL).fix) == ""
+    assert objection(kind.finding("pve02", "it is so", **REAL)) == ""
 
 
 @pytest.mark.parametrize("kind", [one for one in CATALOGUE if translator("fr")(one.fix) != one.fix], ids=str)
@@ -93,17 +96,20 @@ def test_a_fix_in_another_language_ends_in_the_same_command(kind: Kind) -> None:
     said = kind.retold(translator("fr")(kind.fix), one.fix)
 
     assert said != one.fix
-    assert said.endswith(last_command(one.fix))
+    assert last_command(one)
+    assert said.endswith(last_command(one))
 
 
 def test_a_fix_of_its_own_is_told_as_it_is() -> None:
-    one = LOCK_LEFT_BEHIND.finding("100", "m", fix="Once {node} is back: fab snapshot.unlock {subject}", node="pve02")
+    one = LOCK_LEFT_BEHIND.finding(
+        "100", "m", fix="When {node} is online: `pvefleet snapshot.unlock {subject}`", node="pve02"
+    )
 
-    assert LOCK_LEFT_BEHIND.retold("anything", one.fix) == one.fix == "Once pve02 is back: fab snapshot.unlock 100"
+    assert LOCK_LEFT_BEHIND.retold("anything", one.fix) == one.fix == "When pve02 is online: fab snapshot.unlock 100"
 
 
 def test_what_nobody_has_named_is_a_word_in_capitals() -> None:
-    assert SERVICE_DOWN.usual_fix == "On SUBJECT: systemctl start UNIT; journalctl -u UNIT -n 50"
+    assert SERVICE_DOWN.usual_fix.endswith(" on SUBJECT: systemctl start UNIT; journalctl -u UNIT -n 50")
 
 
 def test_who_makes_a_finding_names_all_that_its_fix_has() -> None:

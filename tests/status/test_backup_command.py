@@ -106,7 +106,7 @@ def test_a_disk_that_is_full_keeps_no_piece_of_an_archive(fleet: Fleet, tmp_path
 
     row = report.nodes[0]
     assert row.path
-    assert row.error == f"{tmp_path / 'here' / report.name / 'pve01.tar.gz'} cannot be written: File too large"
+    assert row.error == f"cannot write {tmp_path / 'here' / report.name / 'pve01.tar.gz'}: File too large"
     assert list((tmp_path / "here" / report.name).iterdir()) == []
     assert report.exit_code is ExitCode.STOPPED_MIDWAY
 
@@ -120,13 +120,13 @@ def test_a_node_without_one_is_named(fleet: Fleet) -> None:
 
 
 def test_nothing_is_written_into_the_checkout(fleet: Fleet) -> None:
-    with pytest.raises(UsageError, match="inside the checkout"):
+    with pytest.raises(UsageError, match="inside the pvefleet source directory"):
         backup(fleet, to=str(project_root() / "backups"), with_secrets=False)
 
 
 def test_without_a_passphrase_nothing_is_begun(fleet: Fleet, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO(""))
 
-    with pytest.raises(Refused, match="no passphrase"):
+    with pytest.raises(Refused, match="passphrase is empty"):
         backup(fleet, to=str(tmp_path / "here"), with_secrets=True)
     assert not (tmp_path / "here").exists()

@@ -125,7 +125,7 @@ def test_a_link_that_went_with_its_node_has_not_flapped() -> None:
 
     log(world, "pve01", (-900.0, link(2, 1, "down")), (-890.0, link(2, 1, "up")), *gone, *back)
     assert codes(world) == [("LNK-W-0002", "pve01-pve02/link1")], "this one was up again before the reboot"
-    assert "go down once" in check(world).findings[0].message
+    assert "went down once" in check(world).findings[0].message
 
 
 def test_a_restart_of_corosync_is_over_before_its_links_are_missed() -> None:

@@ -30,8 +30,12 @@ def test_two_links_on_one_interface_are_one() -> None:
 
     (one,) = found(world, Section.PREFLIGHT)
 
-    assert one.message == "corosync's links share one interface on pve01, pve02, pve03"
-    assert one.evidence == ("pve01: on vmbr0, with 1 guest", "pve02: on vmbr0", "pve03: on vmbr0")
+    assert one.message == "all corosync links use the same network interface on pve01, pve02, pve03"
+    assert one.evidence == (
+        "pve01: on interface vmbr0, shared with 1 guest",
+        "pve02: on interface vmbr0",
+        "pve03: on interface vmbr0",
+    )
     assert one.fix.endswith("fab cluster.add-link --link 2")
 
 
@@ -42,8 +46,8 @@ def test_a_single_link_is_one_finding_that_says_who_uses_it_too() -> None:
 
     (one,) = found(world, Section.PREFLIGHT)
 
-    assert one.message == "corosync has a single link"
-    assert one.evidence[1] == "pve01: on vmbr0, with 1 guest"
+    assert one.message == "corosync has only one link"
+    assert one.evidence[1] == "pve01: on interface vmbr0, shared with 1 guest"
 
 
 def test_of_addresses_that_nobody_saw_nothing_is_said() -> None:
@@ -65,6 +69,6 @@ def test_links_that_all_go_over_bridges_of_guests_are_named() -> None:
 
     (one,) = among_guests(facts, membership(facts))
 
-    assert one.message == "every link of corosync goes over a bridge of guests on pve01"
-    assert one.evidence == ("pve01: vmbr0, with 1 guest", "pve01: vmbr1, with 1 guest")
-    assert objection(one.fix) == ""
+    assert one.message == "all corosync links use bridges that also carry guest traffic on pve01"
+    assert one.evidence == ("pve01: vmbr0, shared with 1 guest", "pve01: vmbr1, shared with 1 guest")
+    assert objection(one) == ""

@@ -55,7 +55,7 @@ def test_a_dead_node_is_one_critical_finding_that_names_its_guests() -> None:
     report = status_report(world.facts())
 
     assert codes(report) == [("NOD-E-0001", "pve02")]
-    assert "its guests: 100 (qemu)" in report.findings[0].evidence
+    assert "guests on pve02: 100 (qemu)" in report.findings[0].evidence
     assert states(report)["pve02"] is NodeState.OFFLINE
     assert report.quorum.quorate is True
     assert report.exit_code is ExitCode.CRITICAL
@@ -131,7 +131,7 @@ def test_a_login_that_is_not_roots_sees_nothing_that_counts() -> None:
     report = status_report(world.facts())
 
     assert codes(report) == [("NOD-W-0013", "pve01")]
-    assert "pve01 was reached as user 1000, not as root: the cluster is not seen so" in report.findings[0].evidence
+    assert "the login on pve01 has UID 1000, but reading the cluster state requires root" in report.findings[0].evidence
     assert (states(report)["pve01"], report.nodes_read) == (NodeState.OFFLINE, 2)
 
 
@@ -156,8 +156,8 @@ def test_a_split_is_one_finding_with_both_views_and_the_quorate_side_speaks_for_
 
     assert codes(report) == [("QUO-E-0002", "lab")]
     assert report.findings[0].evidence == (
-        "quorate: pve01, pve02 (by the view of pve01, pve02)",
-        "without quorum: pve03 (by the view of pve03)",
+        "quorate: pve01, pve02 (reported by pve01, pve02)",
+        "not quorate: pve03 (reported by pve03)",
     )
     assert states(report) == {"pve01": NodeState.ONLINE, "pve02": NodeState.ONLINE, "pve03": NodeState.APART}
     assert report.quorum.quorate is True
@@ -172,7 +172,7 @@ def test_a_node_that_has_just_booted_is_no_split_and_has_nothing_to_start(corosy
     report = status_report(world.facts())
 
     assert codes(report) == [("QUO-W-0005", "pve03")]
-    assert report.findings[0].message == "pve03 has booted 31 s ago and is no member yet"
+    assert report.findings[0].message == "pve03 booted 31 s ago and is not a cluster member yet"
     assert report.exit_code is ExitCode.WARNING
 
     world["pve03"].uptime = 600.0
@@ -191,8 +191,8 @@ def test_a_node_that_has_left_is_named_where_its_directory_stayed() -> None:
     world.left.append("pve04")
 
     report = status_report(world.facts())
-    assert [(one.code, one.subject, one.fix) for one in report.findings] == [
-        ("CFG-W-0010", "pve04", "fab cluster.remove pve04")
+    assert [(one.code, one.subject, one.commands) for one in report.findings] == [
+        ("CFG-W-0010", "pve04", ("fab cluster.remove pve04",))
     ]
 
     vmlist = world.answer("pve01", "vmlist")[1].replace(
@@ -201,8 +201,8 @@ def test_a_node_that_has_left_is_named_where_its_directory_stayed() -> None:
     for node in world.nodes.values():
         node.overrides["vmlist"] = (0, vmlist, "")
     (found,) = status_report(world.facts()).findings
-    assert found.evidence == ("it has the configurations of guests: 104",)
-    assert found.fix.startswith("fab cluster.remove pve04 --dead")
+    assert found.evidence == ("guest configurations in this directory: 104",)
+    assert found.commands == ("fab cluster.remove pve04 --dead --plan",)
 
 
 def test_stopped_corosync_is_one_finding_on_a_node_that_is_read() -> None:
@@ -283,7 +283,7 @@ def test_running_versions_that_differ_are_found_although_every_file_is_the_same(
     report = status_report(world.facts())
 
     assert codes(report) == [("CFG-E-0001", "lab")]
-    assert report.findings[0].fix.endswith("On pve03: corosync -t && corosync-cfgtool -R")
+    assert report.findings[0].fix.endswith(" on pve03: corosync -t && corosync-cfgtool -R")
     assert report.config_version is None
 
 
@@ -327,10 +327,10 @@ def test_a_machine_with_another_name_is_critical() -> None:
 @pytest.mark.parametrize(
     ("host_name", "pve_name", "fix"),
     [
-        ("pve01", "pve02", "Correct the address of pve02 in hosts.toml: it is that of pve01."),
+        ("pve01", "pve02", "Correct the address of pve02 in hosts.toml, which is the address of pve01."),
         ("pve02", "PVE02", 'Set pve_name = "pve02" for pve02 in hosts.toml, or correct its address.'),
         ("pvebox", "pve02", "hostnamectl set-hostname pve02"),
-        ("pvebox", "box", "Correct the address of pve02 in hosts.toml; if it is the right machine, set pve_name"),
+        ("pvebox", "box", "Correct the address of pve02 in hosts.toml. If the address is correct, set pve_name"),
     ],
 )
 def test_what_has_to_be_put_right_follows_from_the_nodelist_of_the_machine(
@@ -433,8 +433,8 @@ def test_one_nodes_own_view_marks_every_other_node_as_not_seen() -> None:
 
     assert states(report) == {"pve01": NodeState.ONLINE, "pve02": NodeState.NOT_SEEN, "pve03": NodeState.NOT_SEEN}
     notes = {row.name: row.note for row in report.nodes}
-    assert notes["pve02"] == "not seen from here; a member for pve01"
-    assert notes["pve03"] == "not seen from here; no member for pve01"
+    assert notes["pve02"] == "not queried from this node; in the corosync membership of pve01"
+    assert notes["pve03"] == "not queried from this node; not in the corosync membership of pve01"
     assert report.here == "pve01"
     assert report.cluster == "lab"
     assert report.guests[0].state is GuestState.UNKNOWN

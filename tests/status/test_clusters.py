@@ -39,11 +39,11 @@ def test_each_has_a_line_and_all_are_read_at_once() -> None:
     present(report, out=(out := io.StringIO()), width=80)
     assert report.exit_code is ExitCode.CRITICAL
     assert out.getvalue().splitlines() == [
-        "CRITICAL  1 of 2 clusters well",
+        "CRITICAL  1 of 2 clusters healthy",
         "",
-        "CLUSTER  STATE     READ  QUORUM  WORST FINDING",
-        "lab      OK        3/3   yes     -",
-        "prod     CRITICAL  2/3   yes     pve02 is down: no answer, and no peer sees it",
+        "CLUSTER  STATE     NODES READ  QUORUM  WORST FINDING",
+        "lab      OK        3/3         yes     -",
+        "prod     CRITICAL  2/3         yes     pve02 appears to be down: unreachable ov…",
         "",
         "next: fab -H @prod cluster.status",
     ]

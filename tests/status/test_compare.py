@@ -55,7 +55,7 @@ def test_a_node_that_was_written_on_alone_would_take_a_failover_back() -> None:
     assert found.sides[1].undone == (Undone("nodes/pve03/qemu-server/101.conf", AT[LATER]),)
     assert (codes(found), found.exit_code) == ([("PMX-E-0005", "pve02")], 5)
     assert (
-        found.findings[0].message == "pve02 would win: 1 change of pve01, pve03 would be undone as soon as it is back"
+        found.findings[0].message == "when pve02 reconnects, its /etc/pve would overwrite 1 change made on pve01, pve03"
     )
 
 
@@ -124,15 +124,15 @@ def printed(found: CompareReport, *, width: int = 100) -> list[str]:
 
 def test_the_sides_are_shown_with_what_becomes_of_them() -> None:
     assert printed(report(parted(FAILED_OVER, OLD))) == [
-        "OK  lab: 3 of 3 nodes, nothing wrong with the configurations",
+        "OK  lab: 3 of 3 nodes, no problems found with the copies of /etc/pve",
         "",
-        "Read  3 of 3 nodes, 2026-11-21T03:21:04Z",
+        "Read  3 of 3 nodes, 2026-11-21 03:21:04 UTC",
         "",
-        "NODES         VERSION  LAST WRITTEN, UTC    WHEN THEY MEET",
-        "pve01, pve03       13  2026-11-18 09:06:40  wins",
-        "pve02              12  2026-11-18 08:06:40  loses nothing",
+        "NODES         VERSION  LAST WRITE               ON RECONNECT",
+        "pve01, pve03       13  2026-11-18 09:06:40 UTC  prevails",
+        "pve02              12  2026-11-18 08:06:40 UTC  loses no changes",
         "",
-        "Nothing is lost when they meet: connect them.",
+        "The nodes can be reconnected: no changes to /etc/pve will be lost.",
     ]
 
 
@@ -143,5 +143,5 @@ def test_which_nodes_it_is_about_can_be_read_on_a_small_terminal() -> None:
 def test_a_node_that_looks_at_itself_says_what_to_compare_with() -> None:
     lines = printed(report(parted(FAILED_OVER, OLD), here="pve02"))
 
-    assert "pve02       12  2026-11-18 08:06:40  the highest version wins" in lines
-    assert lines[-1] == "Compare this version with the others': inv cluster.compare on one of them."
+    assert "pve02       12  2026-11-18 08:06:40 UTC  the highest version prevails" in lines
+    assert lines[-1] == "To compare this version with that of another node, run on that node: fab cluster.compare"

@@ -118,8 +118,8 @@ def test_memory_does_not_follow_the_number_of_messages(as_json: bool) -> None:
     [
         (f"echo '{row(NOW, 'up')}'", ["up"], ""),
         ("exit 1", [], ""),
-        ("echo Failed to open >&2; exit 1", [], "journalctl on pve01: Failed to open"),
-        (f"echo '{row(NOW, 'up')}'; exit 124", [], "journalctl on pve01: exit status 124"),
+        ("echo Failed to open >&2; exit 1", [], "journalctl failed on pve01: Failed to open"),
+        (f"echo '{row(NOW, 'up')}'; exit 124", [], "journalctl failed on pve01: exit status 124"),
     ],
 )
 @pytest.mark.clocked
@@ -142,7 +142,7 @@ def test_an_answer_without_end_or_without_its_end_is_none() -> None:
     errors = [source.error for source in look(fleet(endless, broken_off), asked()).nodes]
 
     assert "printed more than 128 MB" in errors[0]
-    assert "not whole" in errors[1]
+    assert "is incomplete" in errors[1]
 
 
 def test_messages_are_merged_by_corrected_time() -> None:
@@ -306,7 +306,7 @@ def test_a_recording_says_which_cluster_it_is_of(tmp_path: Path) -> None:
 def test_a_recording_answers_its_own_question_only(tmp_path: Path) -> None:
     look(replace(fleet(Journal("pve01")), record=tmp_path / "rec"), asked())
 
-    with pytest.raises(UsageError, match="made with other options"):
+    with pytest.raises(UsageError, match="made with different options"):
         look(replace(fleet(), replay=tmp_path / "rec"), asked(grep="quorum"))
 
 
@@ -314,7 +314,7 @@ def test_what_is_no_recording_of_journals_is_refused(tmp_path: Path) -> None:
     with pytest.raises(UsageError):
         look(replace(fleet(), replay=tmp_path), asked())
     (tmp_path / "logs.json").write_text('{"format": 1, "asked": {}, "nodes": []}')
-    with pytest.raises(UsageError, match="broken"):
+    with pytest.raises(UsageError, match="not a valid recording"):
         look(replace(fleet(), replay=tmp_path), asked())
 
 

@@ -34,9 +34,9 @@ def shown(one: LogsReport, out: io.StringIO) -> list[str]:
 def test_a_message_is_a_line(monkeypatch: pytest.MonkeyPatch) -> None:
     lines = (LogLine(0.1239, "pve1", "corosync", 3, f" {LONG}"), LogLine(60, "pve02", "pmxcfs", None, "[status] up\n"))
     said = (
-        f"1970-01-01T00:00:00.123Z pve1  corosync: {LONG.strip()}\n"
-        "1970-01-01T00:01:00.000Z pve02 pmxcfs: [status] up\n"
-        "pve1: only the newest 1 messages; --lines shows more\n"
+        f"1970-01-01 00:00:00.123 UTC pve1  corosync: {LONG.strip()}\n"
+        "1970-01-01 00:01:00.000 UTC pve02 pmxcfs: [status] up\n"
+        "pve1: showing only the newest 1 message; use --lines to see more\n"
     )
     monkeypatch.setenv("TERM", "xterm")
     for out in (io.StringIO(), Terminal()):
@@ -53,9 +53,9 @@ def test_a_terminal_gets_the_end_and_how_to_see_the_rest_unless_more_was_asked_f
 
     last = shown(report(*many, chosen=False, cut=False), Terminal())
     assert (len(last), last[0][-4:], last[-2][-5:]) == (51, " m70", " m119")
-    assert last[-1] == "70 older messages not shown, 1 error among them: --lines 60 shows all"
+    assert last[-1] == "70 older messages not shown, including 1 error; use --lines 60 to see all"
     assert shown(report(*many[50:], chosen=False), Terminal())[-1] == (
-        "more than 20 older messages not shown: --lines 350 shows more"
+        "more than 20 older messages not shown; use --lines 350 to see more"
     )
     assert len(shown(report(*many[:50], chosen=False, cut=False), Terminal())) == 50
     for asked, out in ((True, Terminal()), (False, io.StringIO())):
@@ -85,7 +85,7 @@ def test_what_is_wrong_and_who_says_it_have_colours_of_their_own(monkeypatch: py
 def test_none_is_said() -> None:
     out = io.StringIO()
     present(report(), as_json=False, out=out)
-    assert out.getvalue().endswith("no messages of corosync\n")
+    assert out.getvalue().endswith("no log messages found for corosync\n")
 
 
 def test_printing_grows_linearly_with_the_messages() -> None:

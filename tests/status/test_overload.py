@@ -105,7 +105,7 @@ def test_the_load_finding_lists_the_unread_sources() -> None:
 
     assert report.findings[0].evidence == (
         "load average 37.8, 36 runnable tasks on 2 CPUs, CPU pressure 99%",
-        "not read: all sources that need /etc/pve",
+        "skipped: all commands and files that need /etc/pve",
         "timed out: corosync-quorumtool -s -p",
         "timed out: /etc/pve",
     )

@@ -28,7 +28,7 @@ def test_expected_votes_lowered_by_hand() -> None:
     world.expected = 1
 
     assert status_report(world.facts()).overrides == (
-        Override(OverrideKind.EXPECTED_VOTES, ("lab",), "1 votes are expected, but the nodelist adds up to 3"),
+        Override(OverrideKind.EXPECTED_VOTES, ("lab",), "expected votes is 1, but corosync.conf defines 3 votes"),
     )
 
 
@@ -47,8 +47,8 @@ def test_disarmed_ha_and_a_node_in_maintenance() -> None:
     world.ha.manager["disarm"] = {"mode": "freeze", "state": "disarmed"}
 
     assert of_ha(world).overrides == (
-        Override(OverrideKind.HA_DISARMED, ("lab",), "HA is disarmed, guests: freeze"),
-        Override(OverrideKind.MAINTENANCE, ("pve02",), "pve02: maintenance, drained"),
+        Override(OverrideKind.HA_DISARMED, ("lab",), "HA is disarmed (resource mode: freeze)"),
+        Override(OverrideKind.MAINTENANCE, ("pve02",), "pve02 is in maintenance mode and drained"),
     )
 
 

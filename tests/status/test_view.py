@@ -89,8 +89,8 @@ def test_a_matrix_that_does_not_fit_names_only_what_is_not_connected(monkeypatch
 def test_one_nodes_view_never_says_that_the_cluster_is_well(monkeypatch: pytest.MonkeyPatch) -> None:
     printed = text(status_report(World(3).facts(here="pve01")), monkeypatch)
 
-    assert "Nothing wrong in the view of pve01; the other nodes were not seen." in printed
-    assert "pve02: not seen from here; a member for pve01" in printed
+    assert "No problems found from pve01; the other nodes were not checked." in printed
+    assert "pve02: not queried from this node; in the corosync membership of pve01" in printed
     assert printed.count("online") == 1
 
 
@@ -101,7 +101,7 @@ def test_a_host_on_its_own_needs_no_quorum() -> None:
 
     present(status_report(world.facts()), as_json=False, out=out)
 
-    assert "Quorum  not needed: a host on its own" in out.getvalue()
+    assert "Quorum  not applicable (standalone node)" in out.getvalue()
     assert "Config version" not in out.getvalue()
 
 
@@ -158,3 +158,11 @@ def test_a_coloured_line_ends_with_its_last_word(monkeypatch: pytest.MonkeyPatch
     plain = re.sub(r"\x1b\[[0-9;]*m", "", coloured)
     assert plain != coloured
     assert plain == text(status_report(faulty().facts()), monkeypatch)
+
+
+def test_an_ok_status_states_its_scope_and_points_to_the_complete_check(monkeypatch: pytest.MonkeyPatch) -> None:
+    lines = text(status_report(World(3).facts()), monkeypatch).splitlines()
+
+    assert lines[0] == "OK  lab: 3 of 3 nodes, quorate, no problems found with basic checks"
+    assert lines[-2].startswith("Not checked: HA failover readiness")
+    assert lines[-1] == "Complete daily check: fab cluster.check"

@@ -48,7 +48,7 @@ def test_a_missing_file_is_no_waivers_unless_it_was_named(tmp_path: Path) -> Non
         ('subject = "lab"', "subject = 3", "subject"),
         ("[[waiver]]", "[[waivers]]", "waivers"),
         ("[[waiver]]", "[waiver]", "waiver"),
-        (GOOD, "waiver = [1]", "waiver 1 is no table"),
+        (GOOD, "waiver = [1]", "waiver 1 is not a table"),
         ("[[waiver]]", "[[waiver", "waivers.toml"),
     ],
 )

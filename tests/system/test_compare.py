@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import time
 
 import pytest
@@ -49,7 +48,7 @@ def test_a_node_that_was_written_on_alone(operator: Operator, lab: Lab, advice: 
     assert found.findings == [("PMX-E-0005", "pve02")]
     assert [change["path"] for change in found.document["sides"][1]["undone"]] == ["ours"]
 
-    before, after = re.findall(r": (systemctl .*?)(?:\. |$)", found.document["findings"][0]["fix"])
+    before, after = found.document["findings"][0]["commands"]
     if advice:
         out(lab, "pve02", before)
     lab.join()

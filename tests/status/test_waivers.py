@@ -1,0 +1,75 @@
+"""Waivers accept the usual spellings of a guest, and one that has no effect is reported with the reason."""
+
+from __future__ import annotations
+
+import io
+
+import pytest
+
+from pvefleet.core.subject import same_subject
+from pvefleet.facts.section import Section
+from pvefleet.status.check import check_report
+from pvefleet.status.check_report import CheckReport, Waiver
+from tests.support.ha_world import HaWorld
+from tests.support.presented import present
+from tests.support.replication_world import ReplicationWorld
+
+BOUND = "HAV-W-0034"
+
+
+class Cluster(ReplicationWorld, HaWorld):
+    """A cluster with guest disks, replication jobs and HA."""
+
+
+def check(vmids: list[int], *subjects: str, code: str = BOUND, expires: str = "2027-06-30") -> CheckReport:
+    """Check a cluster whose HA guests have unreplicated local disks, with one waiver for each subject."""
+    world = Cluster(3)
+    for vmid in vmids:
+        world.vm(vmid, "pve01", f"scsi0: local-zfs:vm-{vmid}-disk-0,size=4G\n", status="running")
+        world.add(f"vm:{vmid}", "pve01")
+    facts = world.facts(Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION)
+    return check_report(facts, waivers=[Waiver(code, subject, "ops", "a reason", expires) for subject in subjects])
+
+
+def printed(report: CheckReport) -> str:
+    out = io.StringIO()
+    present(report, out=out, width=80)
+    return " ".join(out.getvalue().split())
+
+
+@pytest.mark.parametrize("subject", ["100", "vm:100", "ct:100"])
+@pytest.mark.parametrize("typed", ["100", "vm:100", "ct:100", "VM 100"])
+def test_all_spellings_of_a_guest_are_the_same_subject(typed: str, subject: str) -> None:
+    assert same_subject(typed, subject)
+
+
+@pytest.mark.parametrize(("typed", "subject"), [("vm:100", "1000"), ("vm:100", "100-0"), ("vm:pve01", "pve01")])
+def test_other_subjects_must_match_exactly(typed: str, subject: str) -> None:
+    assert not same_subject(typed, subject)
+
+
+@pytest.mark.parametrize("subjects", [("lab",), ("",), ("vm:100", "101")])
+def test_a_finding_about_several_guests_is_waived_as_a_whole_or_guest_by_guest(subjects: tuple[str, ...]) -> None:
+    report = check([100, 101], *subjects)
+
+    assert [waived.finding.code for waived in report.waived] == [BOUND]
+    assert BOUND not in {finding.code for finding in report.findings}
+    assert report.idle_waivers == ()
+
+
+def test_a_waiver_for_one_guest_does_not_hide_another_guest_and_the_subjects_are_listed() -> None:
+    report = check([100, 101], "vm:100")
+
+    assert BOUND in {finding.code for finding in report.findings}
+    assert f"Current subjects of {BOUND}: lab (or one waiver for each of 100, 101)." in printed(report)
+
+
+def test_a_waiver_without_a_finding_of_its_code_is_reported_as_unneeded() -> None:
+    assert "(owner ops) matches no finding. Remove the waiver." in printed(check([100], "", code="LNK-W-0003"))
+
+
+def test_an_expired_waiver_is_reported_as_expired() -> None:
+    report = check([100], "vm:100", expires="2026-11-20")
+
+    assert BOUND in {finding.code for finding in report.findings}
+    assert "(owner ops, subject vm:100) expired on 2026-11-20." in printed(report)
