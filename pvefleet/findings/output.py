@@ -16,8 +16,8 @@ SOURCE_SILENT = Kind(
     "OUT-W-0002",
     "command or file could not be read",
     "A command failed or a file could not be read on the node. Results that depend on it are shown as unknown.",
-    "Run the failed command or read the file manually on the node. If it fails again, check the load and the failed "
-    "services on {subject}: `uptime; systemctl --failed`",
+    "Run the failed command or read the file manually to see the full error. If read errors persist, check the load "
+    "and the failed services on {subject}: `uptime; systemctl --failed`",
     acceptable=True,
 )
 
