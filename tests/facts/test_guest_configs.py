@@ -237,7 +237,7 @@ def test_a_file_that_is_not_understood_says_why_and_where_and_the_others_are_rea
     files = {file.vmid: file for file in machine.files().files}
 
     assert files[104].conf is None
-    assert files[104].problem == "line 1: neither an option, a section nor a comment: 'what is this'"
+    assert files[104].problem == "line 1: expected an option, a section or a comment: 'what is this'"
     assert files[100].conf is not None
 
 

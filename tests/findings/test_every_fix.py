@@ -90,7 +90,9 @@ def test_every_fix_ends_in_a_command_to_paste(kind: Kind) -> None:
     assert objection(kind.finding("pve02", "it is so", **REAL)) == ""
 
 
-@pytest.mark.parametrize("kind", [one for one in CATALOGUE if translator("fr")(one.fix) != one.fix], ids=str)
+@pytest.mark.parametrize(
+    "kind", [one for one in CATALOGUE if translator("fr")(one.fix) != translator("en")(one.fix)], ids=str
+)
 def test_a_fix_in_another_language_ends_in_the_same_command(kind: Kind) -> None:
     one = kind.finding("pve02", "it is so", **REAL)
     said = kind.retold(translator("fr")(kind.fix), one.fix)

@@ -82,11 +82,15 @@ def test_one_fault_is_one_finding(spoil: Callable[[Cluster], None], code: str) -
 @pytest.mark.parametrize(
     ("spoil", "code", "said"),
     [
-        (dead, "NOD-E-0001", "pve02, silent for 60 s, is being fenced; its guests of HA wait"),
+        (
+            dead,
+            "NOD-E-0001",
+            "pve02 (unresponsive for 60 s) is being fenced; its HA resources are waiting for recovery",
+        ),
         (
             lambda world: setattr(world["pve02"], "corosync", "stopped"),
             "COR-E-0001",
-            "the watchdog of pve02 runs, and the node has no quorum",
+            "pve02 is not quorate and its watchdog is armed: the node is about to reset itself",
         ),
     ],
 )

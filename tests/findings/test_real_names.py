@@ -73,14 +73,14 @@ def a_rule_with_strangers(world: Cluster) -> None:
             "NOD-E-0001",
             ": fab guest.failover pve04 --plan",
         ),
-        (kill("pve04"), "NOD-E-0001", "? fab node.evidence pve04"),
-        (lambda world: world.cut.add(("pve03", 1)), "LNK-W-0001", "On pve01: ping -c 3 -I 10.78.0.1 10.78.0.3"),
+        (kill("pve04"), "NOD-E-0001", ": fab node.evidence pve04"),
+        (lambda world: world.cut.add(("pve03", 1)), "LNK-W-0001", " on pve01: ping -c 3 -I 10.78.0.1 10.78.0.3"),
         (
             lambda world: setattr(world["pve03"], "version", "9.1.10"),
             "VER-W-0001",
-            "On pve03: apt update && apt full-upgrade",
+            " on pve03: apt update && apt full-upgrade",
         ),
-        (another_key, "CFG-E-0008", "Then: fab -H pve01 cluster.restart-corosync"),
+        (another_key, "CFG-E-0008", ": fab -H pve01 cluster.restart-corosync"),
         (copied_to("pve04"), "REP-I-0019", "fab replication.create 300 pve04"),
         (
             a_disk_on_lvm("scsi1: local-lvm:vm-300-disk-0\n"),

@@ -59,7 +59,9 @@ def test_one_disabled_job_and_several() -> None:
     world.job("101-0", "pve03", disable=True)
     both = status_report(world.facts(Section.GUESTS, Section.REPLICATION)).overrides
 
-    assert only == (Override(OverrideKind.REPLICATION_DISABLED, ("100-0",), "100-0 to pve02 is disabled"),)
+    assert only == (
+        Override(OverrideKind.REPLICATION_DISABLED, ("100-0",), "replication job 100-0 to pve02 is disabled"),
+    )
     assert [(one.subjects, one.message) for one in both] == [
         (("100-0", "101-0"), "2 replication jobs are disabled: 100-0, 101-0")
     ]

@@ -33,35 +33,39 @@ def faulty() -> World:
 def test_the_status_at_80_columns(monkeypatch: pytest.MonkeyPatch) -> None:
     assert before_next(text(status_report(faulty().facts()), monkeypatch)) == (
         """\
-CRITICAL  lab: pve02 is down: no answer, and no peer sees it, and 1 more
+CRITICAL  lab: pve02 appears to be down, and 1 more
 
 Quorum  yes (2 of 3 votes, 2 needed)
-Read    2 of 3 nodes, 2026-11-21T03:21:04Z
+Read    2 of 3 nodes, 2026-11-21 03:21:04 UTC
 
-NODE   STATE    QUORUM  VMS     CTS     UP     VERSION  ADDRESSES
-pve01  online   yes     1/2 up  -       1d 0h  9.2.11   10.77.0.1  10.78.0.1
-pve02  offline  ?       -       ?/1 up  ?      ?        10.77.0.2  10.78.0.2
-pve03  online   yes     -       -       1d 0h  9.2.11   10.77.0.3  10.78.0.3
+NODE   STATE    QUORUM  VMS     CTS     UPTIME  VERSION  ADDRESSES
+pve01  online   yes     1/2 up  -       1d 0h   9.2.11   10.77.0.1  10.78.0.1
+pve02  offline  ?       -       ?/1 up  ?       ?        10.77.0.2  10.78.0.2
+pve03  online   yes     -       -       1d 0h   9.2.11   10.77.0.3  10.78.0.3
 
 LINKS  pve01  pve02  pve03
 pve01  -      x x    0 x
 pve02  ? ?    -      ? ?
 pve03  0 x    x x    -
-row sees column: 0 1 = that link is connected, x = down, ? = not seen
+from row to column: 0 1 = link connected, x = down, ? = unknown
 
 1 critical finding, 1 warning
-CRITICAL  pve02 is down: no answer, and no peer sees it  [NOD-E-0001]
+CRITICAL  pve02 appears to be down: unreachable over SSH and offline in corosync
+          [NOD-E-0001]
           pve02: no answer
-          tried 192.0.2.1:22
-          no member for pve01, pve03
-          its guests: 110 (lxc)
-          fix: Is it proven to be down? fab node.evidence pve02. Then its guests
-          can run on elsewhere: fab guest.failover pve02 --plan
-WARNING   link 1 between pve01 and pve03 is down  [LNK-W-0001]
-          pve01 sees it down to pve03
-          pve03 sees it down to pve01
-          fix: Check cable, switch port and firewall (UDP 5405 and up). On
-          pve01: ping -c 3 -I 10.78.0.1 10.78.0.3
+          addresses tried: 192.0.2.1:22
+          not in the corosync membership of pve01, pve03
+          guests on pve02: 110 (lxc)
+          fix: Confirm that the node is down:
+            fab node.evidence pve02
+          Then fail over its guests:
+            fab guest.failover pve02 --plan
+WARNING   corosync link 1 between pve01 and pve03 is down  [LNK-W-0001]
+          pve01 reports the link to pve03 as down
+          pve03 reports the link to pve01 as down
+          fix: Check the cable, the switch port and the firewall (UDP port 5405
+          and above). Test the link on pve01:
+            ping -c 3 -I 10.78.0.1 10.78.0.3
 """
     )
 
@@ -69,7 +73,10 @@ WARNING   link 1 between pve01 and pve03 is down  [LNK-W-0001]
 @pytest.mark.parametrize("width", [40, 60, 80, 120, 200])
 @pytest.mark.parametrize("build", [status_report, nodes_report, links_report])
 def test_no_line_is_wider_than_the_terminal(build: object, width: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    lines = fitting(text(build(faulty().facts()), monkeypatch, width))  # type: ignore[operator]
+    report = build(faulty().facts())  # type: ignore[operator]
+    # A command is never wrapped, so that it can be pasted.
+    commands = {command for finding in report.findings for command in finding.commands}
+    lines = [line for line in fitting(text(report, monkeypatch, width)) if line.strip() not in commands]
 
     assert max(len(line) for line in lines) <= width
     assert not [line for line in lines if line != line.rstrip()]
@@ -126,18 +133,18 @@ def test_the_device_and_what_stands_have_lines_of_their_own(monkeypatch: pytest.
 
     assert printed.startswith(
         """\
-WARNING  lab: 2 votes are expected, but the nodelist adds up to 3, and 1 more
+WARNING  lab: expected votes is 2, but corosync.conf defines 3 votes, and 1 more
 
 Quorum     yes (3 of 2 votes, 2 needed)
-QDevice    in part (192.0.2.100:5403, ffsplit; 1 of 1 vote cast), pve02: Connecting
+QDevice    partly connected (192.0.2.100:5403, ffsplit; 1 of 1 vote cast), pve02: Connecting
 Links      0, 1: connected between all nodes
-Overrides  2 votes are expected, but the nodelist adds up to 3
-Read       2 of 2 nodes, 2026-11-21T03:21:04Z
+Overrides  expected votes is 2, but corosync.conf defines 3 votes
+Read       2 of 2 nodes, 2026-11-21 03:21:04 UTC
 
-NODE     STATE    QUORUM  UP     VERSION  ADDRESSES
-pve01    online   yes     1d 0h  9.2.11   10.77.0.1  10.78.0.1
-pve02    online   yes     1d 0h  9.2.11   10.77.0.2  10.78.0.2
-qdevice  in part  -       -      -        192.0.2.100:5403
+NODE     STATE             QUORUM  UPTIME  VERSION  ADDRESSES
+pve01    online            yes     1d 0h   9.2.11   10.77.0.1  10.78.0.1
+pve02    online            yes     1d 0h   9.2.11   10.77.0.2  10.78.0.2
+qdevice  partly connected  -       -       -        192.0.2.100:5403
 """
     )
 

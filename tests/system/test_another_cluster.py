@@ -65,9 +65,9 @@ def test_a_run_of_the_cluster_that_was_there_before(operator: Operator, lab: Lab
     again = operator.fab("snapshot.create", "100", "before", "--yes", **ours)
 
     assert (listed.exit, listed.out.strip()) == (0, "[]")
-    assert "pve02 came with the lease of another cluster's run" in listed.err
+    assert "a run of another cluster holds the lease on pve02" in listed.err
     assert resumed.exit == 3
-    assert "is not this cluster's" in resumed.err
+    assert "belongs to another cluster" in resumed.err
     assert begun.exit == 3
     assert f"pve02 holds the lease of run {run}" in begun.err
     assert (cleaned.exit, again.exit) == (0, 0), (cleaned.err, again.err)

@@ -58,4 +58,4 @@ def test_nodes_are_named_when_it_is_recorded_and_not_later(operator: Operator, t
     assert again.out == seen.out
     assert {guest["node"] for guest in again.document["guests"]} == {"pve01"}
     assert refused.exit == 2
-    assert "leave -H out" in refused.err
+    assert "omit -H" in refused.err
