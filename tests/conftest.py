@@ -7,6 +7,7 @@ import gc
 import os
 import signal
 import sys
+import time
 from collections import Counter
 from collections.abc import Generator
 from typing import Any
@@ -19,6 +20,10 @@ from pvefleet.core import program
 
 # Lab tests run `fab`, so code that runs inside pytest prints the same name. This precedes all other product imports.
 program.PROGRAM = "fab"
+
+# Screens show times in the local zone.
+os.environ["TZ"] = "UTC"
+time.tzset()
 
 # What they find has to be seen where they fail.
 pytest.register_assert_rewrite("tests.lab.pve.holding", "tests.support")
