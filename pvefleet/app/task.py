@@ -209,7 +209,7 @@ class FleetTask(Task[Any]):
 
         def body() -> Any:
             made = self.body(context, *rest, **kwargs)
-            made = made if options is None else _change(context, made, options, unattended=self.unattended)
+            made = made if options is None else _change(context, made, options, self)
             reports[:] = [made]
             return made
 
@@ -267,7 +267,7 @@ def _either(words: Sequence[str]) -> str:
     return f"{', '.join(words[:-1])} or {words[-1]}"
 
 
-def _change(context: Any, procedure: Any, options: dict[str, Any], *, unattended: bool) -> Any:
+def _change(context: Any, procedure: Any, options: dict[str, Any], task: FleetTask) -> Any:
     from pvefleet.app.change import ChangeOptions, change
     from pvefleet.app.keep_expected_votes import KeptVotes, keep
 
@@ -277,7 +277,8 @@ def _change(context: Any, procedure: Any, options: dict[str, Any], *, unattended
         confirm=options["confirm"] or "",
         accept=tuple(options["accept"] or ()),
         as_json=context.as_json,
-        unattended=unattended,
+        unattended=task.unattended,
+        asks_to_apply=task.asks_to_apply,
     )
     if isinstance(procedure, KeptVotes):
         return keep(context.fleet, procedure, wanted)

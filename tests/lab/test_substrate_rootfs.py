@@ -114,7 +114,7 @@ def test_a_failed_build_says_why_in_one_line_and_leaves_only_its_log(recipe: Rec
 
 
 def test_a_missing_program_is_named_with_the_package_that_has_it() -> None:
-    with pytest.raises(LabError, match="no-such-program is not installed. Install it: apt install its-package"):
+    with pytest.raises(LabError, match=r"no-such-program is not installed\. Install it: apt install its-package"):
         host.tool("no-such-program", "its-package")
 
 
