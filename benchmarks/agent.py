@@ -55,9 +55,10 @@ def measure(lab: Lab, _folder: Path, plan: Plan) -> Findings:
     own, command = costs.pop(watched), f"sh {FOLDER}/if-due"
     others = Sample(tuple(costs.values()))
     share = 100 * (own + (size - 1) * others.median) / (size * _PERIOD)
-    rows = (Row("its own turn", Sample((own,)), command), Row("another's turn", others, command))
-    remark = "One node's processor time in five minutes. Not counted: what systemd, corosync and pmxcfs do for it."
-    goal = at_most(f"{size} nodes: the agent takes at most 1 % of a processor", share, 1, " %")
+    rows = (Row("the node records", Sample((own,)), command), Row("another node records", others, command))
+    remark = "One node's CPU time in five minutes, including logins and excluding systemd, corosync and pmxcfs."
+    figure = f"agent on {size} nodes: average share of one CPU"
+    goal = at_most(f"{size} nodes: the agent takes at most 1 % of a processor", share, 1, " %", figure=figure)
     return Findings((Table(f"The agent on {size} nodes", rows, remark=remark),), (goal,))
 
 

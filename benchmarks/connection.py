@@ -13,8 +13,8 @@ from benchmarks.rivals import Rivals
 from benchmarks.sampling import Sample
 from lab.client import Lab
 
-_MASTER = "ssh through its master"
-_OURS = "a command of ours"
+_MASTER = "ssh with ControlMaster"
+_OURS = "pvefleet"
 _TRIPS_PER_ROUND = 20
 _SECONDS = 120.0
 
@@ -39,15 +39,13 @@ def measure(lab: Lab, folder: Path, plan: Plan) -> Findings:
     trips = (
         Row(_MASTER, master, "ssh -S MASTER NODE true"),
         Row(_OURS, ours, "node.run(('true',), timeout=10)"),
-        Row("ssh through its master, with our line", wrapped, "ssh -S MASTER NODE LINE"),
+        Row("ssh with ControlMaster and the wrapper", wrapped, "ssh -S MASTER NODE LINE"),
     )
     outputs = (
         Row(_OURS, ours_output, "node.run(('head', '-c', '100000000', '/dev/zero'), timeout=60)"),
         Row(_MASTER, master_output, "ssh -S MASTER NODE head -c 100000000 /dev/zero"),
     )
-    remark = (
-        "Our line keeps the time limit and the language on the node: `timeout`, `env` and two shells more than `true`."
-    )
+    remark = "pvefleet wraps each command in `timeout`, `env` and two shells to set its timeout and locale."
     goals = (
         at_most("an open connection: at most 3 times the round trip of OpenSSH's master", ratio(ours, master), 3),
         at_most("100 MB of output within 1 s", ours_output.median, 1.0, " s"),

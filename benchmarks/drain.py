@@ -55,11 +55,11 @@ def measure(lab: Lab, _folder: Path, plan: Plan) -> Findings:
     rows = (
         Row(f"`qm migrate`, {_SIDE_BY_SIDE} at a time", Sample((by_hand,)), "qm migrate ID NODE --online 1"),
         Row("fab node.drain", Sample((drained.seconds,)), f"fab node.drain {_NODE} --yes"),
-        Row("of this: a native move runs", Sample((busy,)), "qm migrate, pct migrate"),
-        Row("of this: the tool's own time, and HA's", Sample((drained.seconds - busy,)), ""),
+        Row("of which: migrations", Sample((busy,)), "qm migrate, pct migrate"),
+        Row("of which: pvefleet and HA", Sample((drained.seconds - busy,)), ""),
         Row("fab node.undrain", Sample((back.seconds,)), f"fab node.undrain {_NODE} --yes"),
     )
-    remark = "Guests that the lab had there before leave as well. HA takes a maintenance up in its rounds of 10 s."
+    remark = "The node's sample guests migrate too. HA processes a maintenance request in rounds of 10 s."
     return Findings((Table(f"Drain of {_GUESTS} guests", rows, remark=remark),), ())
 
 

@@ -48,16 +48,14 @@ def measure(plan: Plan) -> Findings:
     for count in _NODES:
         plan.report(f"engine on {count} nodes")
         overhead = Sample(tuple(_per_step(count) for _ in range(plan.rounds)))
-        what = f"a step on {count} nodes that answer at once"
-        rows.append(Row(what, overhead, f"a run of {_STEPS} steps, divided by them"))
+        what = f"a step on {count} in-memory nodes"
+        rows.append(Row(what, overhead, f"a run of {_STEPS} steps, per step"))
         goals.append(at_most(f"{what} within 30 ms", overhead.median, _MOST_PER_STEP, " s"))
         taking_up = Sample(tuple(_to_resume(count) for _ in range(plan.rounds)))
         what = f"a run with {_ENTRIES:,} entries in {count + 1} copies resumed"
-        rows.append(Row(what, taking_up, "its copies read and merged, and its last step run"))
+        rows.append(Row(what, taking_up, "read and merge the journals, run the last step"))
         goals.append(at_most(f"{what} within 1 s", taking_up.median, _MOST_TO_RESUME, " s"))
-    remark = (
-        "Everything but looking at the cluster and the way to the nodes: plan, lease, journal here, threads, checks."
-    )
+    remark = "Plan, lease, local journal, threads and checks, without polling or network time."
     return Findings((Table("Engine", rows, remark=remark),), tuple(goals))
 
 

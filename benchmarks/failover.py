@@ -80,12 +80,12 @@ def measure(lab: Lab, _folder: Path, plan: Plan) -> Findings:
             Sample((done.seconds,)),
             f"fab guest.failover --lost {_LOST} --guests {_SPAN} --confirm TEXT",
         ),
-        Row("of this: a native command runs on some node", Sample((busy,)), ", ".join(_NATIVE)),
-        Row("of this: all guests have to go on running for so long", Sample((HOLD,)), ""),
-        Row("of this: the tool's own time", Sample((own,)), ""),
-        Row("in that: the wait for a sign of life, once, before anything is changed", Sample((SILENCE,)), ""),
+        Row("of which: native commands", Sample((busy,)), ", ".join(_NATIVE)),
+        Row("of which: verifying that the guests keep running", Sample((HOLD,)), ""),
+        Row("of which: pvefleet", Sample((own,)), ""),
+        Row("included in pvefleet's time: waiting for a sign of life", Sample((SILENCE,)), ""),
     ]
-    remark = "Every node runs on this machine's cores, and so does the tool."
+    remark = "All nodes and pvefleet share the host's cores."
     text = f"failover of {_GUESTS} guests: the tool's own time within {_MOST:g} s"
     return Findings((Table(f"Failover of {_GUESTS} guests", rows, remark=remark),), (at_most(text, own, _MOST, " s"),))
 

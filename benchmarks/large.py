@@ -133,8 +133,9 @@ def measure(plan: Plan) -> Findings:
                 goals.append(at_most(text, median, report.limit, " s"))
             if report.most_mib is not None:
                 text = f"{report.what} of {report.of} within {report.most_mib:g} MiB"
-                goals.append(at_most(text, sample.peak_mib or None, report.most_mib, " MiB"))
-    remark = "From the start of the process to its end; the nodes' answers come from files."
+                figure = f"{report.what}, {report.of}: peak memory"
+                goals.append(at_most(text, sample.peak_mib or None, report.most_mib, " MiB", figure=figure))
+    remark = "Total process time, with the nodes' output read from generated recordings."
     return Findings((Table("Large clusters", rows, remark=remark),), tuple(goals))
 
 

@@ -42,7 +42,7 @@ def measure(plan: Plan) -> Findings:
             plan.report("fab cluster.create and cluster.join")
             made.append(_by_tool(lab, folder))
     others = "the third node joins" if size == _SMALL else f"nodes 3 to {size} join, one after another"
-    stages = ("the first node begins it", "the second node joins", others)
+    stages = ("create the cluster", "the second node joins", others)
     shown = (("pvecm create", "fab cluster.create"), *[("pvecm add", "fab cluster.join")] * 2)
     rows, added = [], []
     for number, (stage, (typed, command)) in enumerate(zip(stages, shown, strict=True)):
@@ -50,7 +50,7 @@ def measure(plan: Plan) -> Findings:
         rows.append(Row(f"{stage}: {typed} by hand", Sample((by_hand[number],)), typed))
         rows.append(Row(f"{stage}: {command}", Sample(tuple(ran for ran, _ in ours)), command))
         if number:
-            rows.append(Row(f"of this: {typed}", Sample(tuple(native for _, native in ours)), ""))
+            rows.append(Row(f"of which: {typed}", Sample(tuple(native for _, native in ours)), ""))
         added.append(Sample(tuple(ran - (native if number else by_hand[0]) for ran, native in ours)).median)
     begun = f"what `fab cluster.create` adds to `pvecm create`, at most {_MOST:g} s"
     text = f"what `fab cluster.join` adds to `pvecm add`, at most {_MOST:g} s a node"
@@ -63,9 +63,8 @@ def measure(plan: Plan) -> Findings:
         at_most(f"{text}: from 2 nodes to {size}", added[2] / (size - 2), _MOST, " s"),
     )
     remark = (
-        "By hand a join is the exchange of keys, without which pvecm asks, and pvecm; nothing is looked at. The tool's "
-        "time has all of the preflight, a backup on every node, and the proof on every node's view: in the lab all of "
-        "them share the cores that this needs."
+        "A manual join is the key exchange and `pvecm`. pvefleet's time also includes the preflight, a backup on "
+        "every node, and verification on every node, all on shared cores."
     )
     return Findings((Table(f"A cluster of {size} nodes", rows, remark=remark),), goals)
 

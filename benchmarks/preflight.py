@@ -37,6 +37,6 @@ def measure(plan: Plan) -> Findings:
         _SECONDS,
         " s",
     )
-    row = Row(f"{ways} ways between {size} nodes", sample, shown)
-    remark = "Names, clocks, ports, both directions of every link with a packet of its full size, latency, keys."
+    row = Row(f"{ways} paths between {size} nodes", sample, shown)
+    remark = "Checks names, clocks, ports, keys, latency, and full-size packets in both directions of every link."
     return Findings((Table(f"A preflight of {size} nodes", (row,), remark=remark),), (goal,))

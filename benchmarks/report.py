@@ -7,6 +7,8 @@ from dataclasses import dataclass
 
 from benchmarks.sampling import Sample
 
+MARKER = "<!-- `inv bench` replaces everything below this line. -->"
+
 
 @dataclass(frozen=True, slots=True)
 class Row:
@@ -31,11 +33,13 @@ class Goal:
         text: the goal in words, its limit included.
         value: what was measured, as text with its unit; empty where it could not be.
         met: was it reached?
+        figure: the label under which results.md shows the value; empty if a table already has it.
     """
 
     text: str
     value: str
     met: bool
+    figure: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,11 +69,11 @@ class Findings:
     goals: tuple[Goal, ...]
 
 
-def at_most(text: str, value: float | None, limit: float, unit: str = "") -> Goal:
+def at_most(text: str, value: float | None, limit: float, unit: str = "", *, figure: str = "") -> Goal:
     """Return the goal that *value* is no more than *limit*; None: it could not be measured."""
     if value is None:
-        return Goal(text, "", met=False)
-    return Goal(text, f"{value:.3g}{unit}", met=value <= limit)
+        return Goal(text, "", met=False, figure=figure)
+    return Goal(text, f"{value:.3g}{unit}", met=value <= limit, figure=figure)
 
 
 def at_least(text: str, value: float | None, limit: float, unit: str = "") -> Goal:
@@ -85,16 +89,20 @@ def ratio(over: Sample, under: Sample) -> float | None:
 
 
 def document(head: str, found: Sequence[Findings], problems: Sequence[str]) -> str:
-    """Return the whole of results.md: what the run was, the goals, what could not be measured, the tables."""
-    goals = [goal for one in found for goal in one.goals]
+    """Return the generated part of results.md: the environment, what could not be measured, and the figures."""
     parts = [head]
-    if goals:
-        rows = [(goal.text, goal.value or "not measured", "yes" if goal.met else "**no**") for goal in goals]
-        parts.append("## Goals\n\n" + _grid(("goal", "measured", "met"), rows))
     if problems:
         parts.append("## Not measured\n\n" + "".join(f"- {problem}\n" for problem in problems))
     parts += [_section(table) for one in found for table in one.tables]
+    figures = [(goal.figure, goal.value or "not measured") for one in found for goal in one.goals if goal.figure]
+    if figures:
+        parts.append("## Resource use\n\n" + _grid(("figure", "measured"), figures))
     return "\n".join(parts)
+
+
+def with_results(page: str, results: str) -> str:
+    """Return *page* with its generated part replaced by *results*, keeping the description of the method."""
+    return f"{page.partition(MARKER)[0]}{MARKER}\n\n{results}"
 
 
 def _section(table: Table) -> str:
@@ -113,7 +121,7 @@ def _ratios(table: Table) -> str:
             continue
         spread = f"{sample.low / whole:.2f} to {sample.high / whole:.2f}"
         rows.append((row.what, f"{sample.median / whole:.2f}", spread, str(len(sample.values)), _code(row.command)))
-    return _grid(("what", f"ratio to {table.base}", "lowest to highest", "runs", "command"), rows)
+    return _grid(("case", f"ratio to {table.base}", "lowest to highest", "runs", "command"), rows)
 
 
 def _figures(table: Table) -> str:
@@ -125,7 +133,7 @@ def _figures(table: Table) -> str:
             continue
         spread = f"{sample.low:.3g} to {sample.high:.3g}"
         rows.append((row.what, f"{sample.median:.3g}", spread, str(len(sample.values)), _code(row.command)))
-    return _grid(("what", f"median, {table.unit}", "lowest to highest", "runs", "command"), rows)
+    return _grid(("case", f"median, {table.unit}", "lowest to highest", "runs", "command"), rows)
 
 
 def _grid(head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
@@ -138,4 +146,4 @@ def _cell(text: str) -> str:
 
 
 def _code(text: str) -> str:
-    return f"`{text}`"
+    return f"`{text}`" if text else ""

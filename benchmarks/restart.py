@@ -40,8 +40,8 @@ def measure(lab: Lab, _folder: Path, plan: Plan) -> Findings:
         wholes.append(run(command, seconds=_SECONDS).seconds)
     limit, whole = Sample(tuple(limits)), Sample(tuple(wholes))
     rows = [
-        Row("the limit: each node alone until all see it back in full", limit, "systemctl restart"),
-        Row("the times for which all has to hold before the next node", Sample((settling,)), ""),
+        Row("baseline: the sum of the individual restarts", limit, "systemctl restart"),
+        Row("required stable time between nodes", Sample((settling,)), ""),
         Row(f"fab {_TASK}", whole, command.shown),
     ]
     text = f"{size} nodes: a rolling restart at most {_MOST:g} times the nodes' own, plus the settle times"

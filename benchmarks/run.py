@@ -33,7 +33,7 @@ from benchmarks import (
 from benchmarks.commands import ROOT, BenchError
 from benchmarks.labs import running
 from benchmarks.plan import Plan, quick, thorough
-from benchmarks.report import Findings, document
+from benchmarks.report import Findings, document, with_results
 from benchmarks.rivals import VENV, install
 from lab.client import Lab
 from lab.errors import LabError
@@ -103,7 +103,7 @@ def main(only: str = "", *, brief: bool = False) -> None:
     text = document(_head(f"inv bench {flags}".strip()), run.found, run.problems)
     print(text)
     if not flags:
-        RESULTS.write_text(text, encoding="utf-8")
+        RESULTS.write_text(with_results(RESULTS.read_text(encoding="utf-8"), text), encoding="utf-8")
         print(f"written to {RESULTS.relative_to(ROOT)} after {time.monotonic() - began:.0f} s")
     if run.problems:
         raise BenchError("; ".join(run.problems))
@@ -169,12 +169,8 @@ def _head(command: str) -> str:
     ours = ", ".join(f"{name} {version(name)}" for name in _INSTALLED)
     ssh = subprocess.run(["ssh", "-V"], capture_output=True, text=True, timeout=_SECONDS, check=False).stderr.strip()
     return (
-        "# Measurements\n\n"
-        f"`{command}` on {datetime.now(UTC):%Y-%m-%d}, on one machine with {_cores()} cores ({_processor()}).\n"
-        "[docs/benchmarks.md](../docs/benchmarks.md) has the method.\n\n"
-        "The nodes of the lab (sshd, corosync, emulated commands) share it with what is measured: what counts are the\n"
-        "ratios. Each figure is a median; what is compared was run in turns. `facts.sh` is what `fab cluster.status`\n"
-        "sends.\n\n"
+        "## Environment\n\n"
+        f"`{command}` on {datetime.now(UTC):%Y-%m-%d}, on one host with {_cores()} cores ({_processor()}).\n\n"
         f"Python {platform.python_version()}, {ours}; {ssh.partition(',')[0]}; {_rivals()}.\n"
     )
 

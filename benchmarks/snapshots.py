@@ -69,24 +69,20 @@ def measure(lab: Lab, _folder: Path, plan: Plan) -> Findings:
     elsewhere = _rounds(lab, "own", plan, most=most)
 
     remark = (
-        f"Each native task takes {_TASK_SECONDS:g} s of its own. The first row is what no tool can beat that keeps to "
-        "the limit: the commands alone, on nodes that share this machine's cores. For all rows corosync's token rests "
-        "sooner after a change than it would by default: its rounds take these cores, too."
+        f"Each native task takes {_TASK_SECONDS:g} s. The first row is the lower bound at this concurrency. In all "
+        "rows, corosync holds its token sooner than by default, to save CPU time."
     )
-    own = (
-        "As above, but a task takes its time without this machine's cores, which all nodes and the tool share in the "
-        "table above: a genuine node has its own."
-    )
+    own = "As above, but the tasks use none of the host's CPU time, as on real nodes."
     title = f"Snapshots of {guests} guests"
     text = f"snapshots of {guests} guests on {nodes} nodes within {_MOST:g} times the limit"
     return Findings(
         (
             Table(title, (here[0], loop, here[1], prune), base=here[0].what, remark=remark),
-            Table(f"{title} on nodes with processors of their own", elsewhere, base=elsewhere[0].what, remark=own),
+            Table(f"{title} on nodes with simulated dedicated CPUs", elsewhere, base=elsewhere[0].what, remark=own),
         ),
         (
             at_most(text, ratio(here[1].sample, here[0].sample), _MOST),
-            at_most(f"{text}, with processors of their own", ratio(elsewhere[1].sample, elsewhere[0].sample), _MOST),
+            at_most(f"{text}, with simulated dedicated CPUs", ratio(elsewhere[1].sample, elsewhere[0].sample), _MOST),
         ),
     )
 

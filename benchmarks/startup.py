@@ -35,7 +35,12 @@ def measure(plan: Plan) -> Findings:
     loaded = _loaded()
     goals = (
         at_most("`fab --list` takes at most 1.3 times stock fab's", ratio(samples[_OURS], samples[_STOCK]), 1.3),
-        Goal("`inv --list` loads no fabric, paramiko or jc", ", ".join(loaded) or "none of them", met=not loaded),
+        Goal(
+            "`inv --list` loads no fabric, paramiko or jc",
+            ", ".join(loaded) or "none",
+            met=not loaded,
+            figure="`inv --list`: which of fabric, paramiko and jc are loaded",
+        ),
     )
     return Findings((Table("Start", rows, base=_STOCK),), goals)
 

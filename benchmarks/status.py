@@ -21,12 +21,10 @@ _SEEN = frozenset({0, 4, 5})
 _GOALS_AT = 32
 """Nodes at which the others have to be beaten."""
 _MOST_MIB = 120.0
-_SAME_SCRIPT = (
-    "The same script on every node. The other tools only fetch what it prints; ours also parses and judges it."
-)
+_SAME_SCRIPT = "All tools run the same script on every node. Only pvefleet also parses and evaluates the output."
 _ELSEWHERE = (
-    f"As above, but each node waits {WORKS:g} s and then prints what the script said before. In the table above all "
-    "nodes run the script on this machine's cores, whoever sends it; a genuine node has its own."
+    f"As above, but each node waits {WORKS:g} s and replays the script's earlier output. This removes the nodes' "
+    "competition for the host's cores. Logins, channels and data are real."
 )
 _SECONDS = 90.0
 
@@ -42,7 +40,7 @@ def measure(lab: Lab, folder: Path, plan: Plan) -> Findings:
     tables = [Table(f"Status of {size} nodes", rows, base=_OURS, remark=_SAME_SCRIPT), _login(lab, rivals, plan)]
     compared = [(f"{size} nodes", status)]
     if size == max(plan.sizes):
-        where = f"{size} nodes with processors of their own"
+        where = f"{size} nodes with simulated dedicated CPUs"
         plan.report(f"cluster.status on {where}")
         with working(lab, script):
             away, _ = _compared(lab, rivals, plan)
@@ -52,7 +50,8 @@ def measure(lab: Lab, folder: Path, plan: Plan) -> Findings:
     goals = [_one_login(lab)]
     if size == _GOALS_AT:
         goals += [goal for place, samples in compared for goal in _goals(place, samples)]
-        goals.append(at_most(f"{size} nodes: the status takes at most {_MOST_MIB:g} MiB", peak, _MOST_MIB, " MiB"))
+        text = f"{size} nodes: the status takes at most {_MOST_MIB:g} MiB"
+        goals.append(at_most(text, peak, _MOST_MIB, " MiB", figure=f"cluster.status on {size} nodes: peak memory"))
     return Findings(tuple(tables), tuple(goals))
 
 
@@ -82,7 +81,7 @@ def _limit(lab: Lab, rivals: Rivals) -> Row:
         slowest = max((_alone(rivals, name) for name in lab.names), key=lambda sample: sample.median)
     except BenchError as error:
         slowest = Sample((), str(error))
-    return Row("the limit: one login and the slowest node's script", slowest, rivals.alone("NODE").shown)
+    return Row("lower bound: one login and the slowest node's script", slowest, rivals.alone("NODE").shown)
 
 
 def _alone(rivals: Rivals, name: str) -> Sample:
@@ -96,7 +95,7 @@ def _login(lab: Lab, rivals: Rivals, plan: Plan) -> Table:
     commands = {name: ours, **rivals.login()}
     samples = in_turns(commands, rounds=plan.rounds, budget=plan.budget / 2)
     rows = [Row(one, samples[one], shown if one == name else command.shown) for one, command in commands.items()]
-    remark = "What reaching the nodes costs: start, logins, and the smallest command."
+    remark = "The cost of startup and logins alone."
     return Table(f"`true` on {len(lab.names)} nodes", rows, base=name, remark=remark)
 
 
@@ -114,12 +113,13 @@ def _goals(where: str, rows: Sequence[Row]) -> list[Goal]:
 def _one_login(lab: Lab) -> Goal:
     """Let the nodes' sshd count what one status asks of them."""
     text = f"{len(lab.names)} nodes, {lab.spec.guests} guests: one login and one command per node, as their sshd counts"
+    figure = f"cluster.status on {len(lab.names)} nodes: logins and commands per node"
     try:
         with logins(lab) as count:
             run(_fab(lab, "cluster.status", "--json"), seconds=_SECONDS)
             counted = count()
     except (BenchError, LabError) as error:
-        return Goal(text, f"not measured: {error}", met=False)
+        return Goal(text, f"not measured: {error}", met=False, figure=figure)
     least, most = min(counted), max(counted)
     value = f"{least[0]} and {least[1]}" if least == most else f"{least} to {most}"
-    return Goal(text, value, met=set(counted) == {(1, 1)})
+    return Goal(text, value, met=set(counted) == {(1, 1)}, figure=figure)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from benchmarks.report import Findings, Row, Table, at_least, at_most, document, ratio
+from benchmarks.report import MARKER, Findings, Row, Table, at_least, at_most, document, ratio, with_results
 from benchmarks.sampling import Sample
 
 OURS = Row("ours", Sample((2.0, 1.0, 4.0)), "fab x")
@@ -45,8 +45,19 @@ def test_what_was_not_measured_meets_no_goal() -> None:
     missing = ratio(OURS.sample, BROKEN.sample)
     assert not at_most("g", missing, 9.0).met
     assert not at_least("g", missing, 0.0).met
-    found = Findings((), (at_most("g", missing, 9.0),))
-    assert "| g | not measured | **no** |" in document("# Head\n", [found], []).splitlines()
+    found = Findings((), (at_most("g", missing, 9.0, figure="memory"),))
+    assert "| memory | not measured |" in document("# Head\n", [found], []).splitlines()
+
+
+def test_results_show_labeled_figures_but_no_goals() -> None:
+    goals = (at_most("goal one", 2.0, 1.0, " MiB", figure="memory"), at_most("goal two", 3.0, 1.0))
+    page = document("# Head\n", [Findings((), goals)], [])
+    assert "| memory | 2 MiB |" in page.splitlines()
+    assert "goal" not in page
+
+
+def test_new_results_keep_the_method() -> None:
+    assert with_results(f"method\n\n{MARKER}\n\nold\n", "new\n") == f"method\n\n{MARKER}\n\nnew\n"
 
 
 def test_problems_are_listed() -> None:
