@@ -36,9 +36,11 @@ from pvefleet.cluster.replication import (
 from pvefleet.cluster.run import PlanReport, RunListReport, RunNoteReport, RunReport, ShownRun
 from pvefleet.cluster.status import LinksReport, NodesReport, StatusReport
 from pvefleet.cluster.timeline import TimelineReport
+from pvefleet.cluster.totem import Applies
 from pvefleet.core.evidence import EvidenceReport
 from pvefleet.core.program import NAME, PROGRAM
 from pvefleet.corosync.report import CorosyncReport
+from pvefleet.corosync.totem_keys import INTERFACE_KEYS, KEYS
 from pvefleet.evidence.power import PowerReport
 from pvefleet.facts.cluster import assemble
 from pvefleet.facts.recording import load
@@ -70,6 +72,8 @@ from tests.support.presented import present
 
 DOCS = Path(__file__).resolve().parent
 _PICTURE = re.compile(r"(<!-- picture: (\S+) at (\d+) columns -->).*?(<!-- end of picture -->)", re.DOTALL)
+_TOTEM = re.compile(r"(<!-- totem settings -->).*?(<!-- end of totem settings -->)", re.DOTALL)
+_PAGES_WITH_BLOCKS = (DOCS.parent / "README.md", DOCS / "corosync.md")
 
 REPORTS: dict[str, type[Any]] = {
     "cluster.status": StatusReport,
@@ -190,29 +194,29 @@ def schema(command: str) -> str:
 
 
 def picture(recording: str, width: int) -> str:
-    """Return the output for *recording* on a terminal of *width* columns.
-
-    A directory is rendered as by ``pvefleet cluster.status --replay``, and a JSON file as the report of a run.
-    """
+    """Return what ``pvefleet cluster.status --replay`` prints for *recording* on a terminal of *width* columns."""
     out = io.StringIO()
-    kept = DOCS / "recordings" / recording
-    run = kept.with_suffix(".json")
-    if run.exists():
-        report: Any = TypeAdapter(RunReport).validate_json(run.read_bytes())
-    else:
-        report = status_report(assemble(load(kept, frozenset({Section.GUESTS}))))
+    report = status_report(assemble(load(DOCS / "recordings" / recording, frozenset({Section.GUESTS}))))
     present(report, as_json=False, out=out, width=width)
     return out.getvalue()
 
 
-def readme() -> str:
-    """Return README.md with every picture in it drawn anew from its recording."""
-    text = (DOCS.parent / "README.md").read_text(encoding="utf-8")
+def totem_settings() -> str:
+    """Return the table of the settings that ``cluster.set-totem`` accepts."""
+    effect = {Applies.LIVE: "live", Applies.RESTART: "after a restart"}
+    keys = {**KEYS, **{f"interface.N.{name}": key for name, key in INTERFACE_KEYS.items()}}
+    rows = [f"| `{name}` | {key.meaning} | {key.takes} | {effect[key.applies]} |\n" for name, key in keys.items()]
+    return "".join(["| Setting | Meaning | Values | Applies |\n|---|---|---|---|\n", *rows])
+
+
+def with_generated_blocks(page: Path) -> str:
+    """Return the text of *page* with its marked pictures and tables regenerated."""
+    text = page.read_text(encoding="utf-8")
 
     def draw(match: re.Match[str]) -> str:
         return f"{match[1]}\n```text\n{picture(match[2], int(match[3]))}```\n{match[4]}"
 
-    return _PICTURE.sub(draw, text)
+    return _TOTEM.sub(lambda match: f"{match[1]}\n\n{totem_settings()}\n{match[2]}", _PICTURE.sub(draw, text))
 
 
 def files() -> dict[Path, str]:
@@ -221,7 +225,7 @@ def files() -> dict[Path, str]:
     return made | {
         DOCS / "commands.md": commands(),
         DOCS / "findings.md": findings(),
-        DOCS.parent / "README.md": readme(),
+        **{page: with_generated_blocks(page) for page in _PAGES_WITH_BLOCKS},
     }
 
 

@@ -1,4 +1,4 @@
-"""docs/corosync.md lists the settings that can be set, each with what it takes and when it takes effect."""
+"""docs/corosync.md lists each totem setting, and each action that a configuration difference can need."""
 
 from __future__ import annotations
 
@@ -12,13 +12,15 @@ PAGE = (Path(__file__).resolve().parents[2] / "docs/corosync.md").read_text(enco
 EFFECT = {Applies.LIVE: "live", Applies.RESTART: "after a restart"}
 
 
-def test_every_setting_is_in_the_table_as_it_is() -> None:
-    named = {**KEYS, **{f"interface.N.{name}": key for name, key in INTERFACE_KEYS.items()}}
-    wanted = [f"| `{name}` | {key.takes}: {key.meaning} | {EFFECT[key.applies]} |" for name, key in named.items()]
-    table = PAGE.partition("## Settings that can be set")[2].partition("\n## ")[0]
-    assert [line for line in table.splitlines() if line.startswith("| `")] == wanted
+def section(title: str) -> str:
+    return PAGE.partition(f"## {title}\n")[2].partition("\n## ")[0]
 
 
-def test_everything_a_difference_may_wait_for_is_explained() -> None:
-    table = PAGE.partition("## What a difference waits for")[2].partition("\n## ")[0]
-    assert table.count("\n| ") == len(Waits) + 1
+def test_page_lists_every_totem_setting() -> None:
+    keys = {**KEYS, **{f"interface.N.{name}": key for name, key in INTERFACE_KEYS.items()}}
+    wanted = [f"| `{name}` | {key.meaning} | {key.takes} | {EFFECT[key.applies]} |" for name, key in keys.items()]
+    assert [line for line in section("Change totem settings").splitlines() if line.startswith("| `")] == wanted
+
+
+def test_page_explains_everything_that_a_difference_can_need() -> None:
+    assert section("Compare configurations").count("\n| ") == len(Waits) + 1

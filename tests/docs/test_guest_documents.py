@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import re
 from pathlib import Path
 
 import jsonschema
@@ -38,8 +39,8 @@ def test_documents_fit_their_schema(command: str, build: object, dead: tuple[str
 
 def test_every_selector_that_the_page_shows_is_well_formed() -> None:
     page = (DOCS / "guests.md").read_text()
-    shown = [line.partition("--guests ")[2] for line in page.splitlines() if line.startswith("    fab ")]
+    shown = re.findall(r"^pvefleet guest\.(?:list|migrate|switchover) (\S+)", page, re.MULTILINE)
 
-    assert len(shown) == 3
+    assert len(shown) == 5
     for selector in shown:
         assert parse(selector).text == selector

@@ -1,46 +1,178 @@
-"""Every command line in README.md and the pages under docs/ is one that the tool takes."""
+"""The commands, links and size of README.md and the pages under docs/."""
 
 from __future__ import annotations
 
 import re
 import shlex
+import sys
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
 
 import pytest
-from invoke.exceptions import ParseError
+from invoke import Collection
+from invoke.exceptions import Exit, ParseError
+from markdown_it import MarkdownIt
+from markdown_it.token import Token
 
 from fabfile import ns
-from tests.support.parsed import parse
+from lab.cli import demo_task
+from lab.cli import ns as lab
+from pvefleet.app.program import NodeProgram
+from pvefleet.app.ssh_program import SshProgram
+from pvefleet.findings.catalogue import CATALOGUE
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
-_LINE = r"^ *(?:\$ )?((?:\.venv/bin/)?(?:fab|pvefleet) (?:-\S+ \S+ )*[a-z]+\.[a-z-]+(?: .*)?)$"
-_CODE = re.compile(rf"`([^`\n]+)`|{_LINE}", re.MULTILINE)
-_NONE = re.compile(r"…|\.\.\.|\[|TASK| -- |\\$|\.$")
+DOCS = sorted((ROOT / "docs").glob("*.md"))
+PAGES = [ROOT / "README.md", *DOCS]
+DEVELOPER_PAGES = {"architecture.md", "design.md", "development.md", "lab.md", "procedures.md"}
+GENERATED_PAGES = {"commands.md", "findings.md"}
+MANUAL = [page for page in DOCS if page.name not in DEVELOPER_PAGES | GENERATED_PAGES]
+MAX_WORDS = 20_000
+
+_COMMAND = re.compile(r"(?:^|[\s(/])(?:fab|pvefleet|python3 pvefleet\.pyz) +(\S.*)")
+_PROMPT = "$ "
 
 
-def commands(text: str) -> Iterator[str]:
-    """Yield the commands in a text, in lines of their own or in sentences, but for those that leave something out."""
-    for inline, line in _CODE.findall(text):
-        program, _, rest = (inline or line).partition(" ")
-        if rest and program.rpartition("/")[2] in ("fab", "pvefleet") and not _NONE.search(rest):
-            yield re.split(r" {2,}#| [|<>] ", rest)[0].replace("\\|", "|")
+def page_name(page: Path) -> str:
+    return page.name
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
-def test_the_tool_takes_every_command_on_a_page(page: Path) -> None:
-    for line in commands(page.read_text()):
-        words = shlex.split(line, comments=True)
-        # A task alone is its name: what it has to be given stands elsewhere.
-        if (words[0] in ns.task_names and len(words) == 1) or line.startswith("--"):
-            continue
-        try:
-            parse(words)
-        except ParseError as error:
-            pytest.fail(f"fab {line}: {error}")
+def tokens(text: str) -> Iterator[Token]:
+    for token in MarkdownIt("commonmark").enable("table").parse(text):
+        yield token
+        yield from token.children or ()
+
+
+def code_lines(text: str) -> Iterator[str]:
+    """Yield inline code and the lines of code blocks that can contain a command, as opposed to program output."""
+    for token in tokens(text):
+        lines = token.content.replace("\\\n", " ").splitlines()
+        if token.type == "code_inline":
+            yield token.content
+        elif token.type == "fence" and token.info == "text":
+            yield from (line for line in lines if line.startswith(_PROMPT))
+        elif token.type == "fence" and token.info == "toml":
+            yield from (line[2:] for line in lines if line.startswith("# pvefleet "))
+        elif token.type == "fence" and token.info == "markdown":
+            yield from code_lines(token.content)
+        elif token.type == "code_block" or (token.type == "fence" and token.info != "python"):
+            yield from (re.sub(r"(^|\s)#\s.*", "", line) for line in lines)
+
+
+def commands(text: str) -> Iterator[list[str]]:
+    """Yield the arguments of each pvefleet or fab command in the Markdown *text*."""
+    for line in code_lines(text):
+        if match := _COMMAND.search(line):
+            lexer = shlex.shlex(match[1].replace("TASK", "cluster.status"), posix=True, punctuation_chars=True)
+            lexer.whitespace_split = True
+            arguments = list(lexer)
+            operators = [index for index, argument in enumerate(arguments) if not argument.strip("();<>|&")]
+            yield arguments[: min(operators, default=None)]
+
+
+def anchors(page: Path) -> set[str]:
+    """Return the anchors that GitHub generates for the headings of *page*."""
+    found = list(tokens(page.read_text()))
+    titles = [found[index + 1].content for index, token in enumerate(found) if token.type == "heading_open"]
+    return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
+
+
+def all_tasks() -> Collection:
+    return Collection(*ns.collections.values(), *ns.tasks.values(), demo_task(["pvefleet"], Path), lab=lab)
+
+
+def parses(arguments: list[str]) -> bool:
+    """Return whether the program accepts *arguments*. No task is run."""
+    program = (NodeProgram if "--alone" in arguments else SshProgram)(all_tasks)
+    try:
+        program.create_config()
+        program.parse_core(["pvefleet", *arguments])
+        program.parse_collection()
+        program.parse_tasks()
+    except Exit as stopped:
+        return stopped.code == 0  # --help and --version end here.
+    except ParseError:
+        return False
+    return len(program.tasks) <= 1
+
+
+@pytest.fixture(autouse=True)
+def _restore_bytecode_setting(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Invoke changes this setting while it parses a command line."""
+    monkeypatch.setattr(sys, "dont_write_bytecode", sys.dont_write_bytecode)
+
+
+@pytest.mark.parametrize("page", PAGES, ids=page_name)
+def test_parser_accepts_every_command_on_page(page: Path) -> None:
+    assert [shlex.join(arguments) for arguments in commands(page.read_text()) if not parses(arguments)] == []
+
+
+@pytest.mark.parametrize(
+    "line", ["cluster.statsu", "cluster.status --jsno", "snapshot.create 100", "ha.status extra", "--hots pve01 status"]
+)
+def test_parser_rejects_a_wrong_command(line: str) -> None:
+    assert not parses(line.split())
 
 
 def test_commands_are_found_in_sentences_tables_and_blocks() -> None:
-    text = "`fab cluster.status`.\n| `fab -H pve01 cluster.join` | |\n  fab ha.status      # HA\n$ fab run.list | less"
-    assert list(commands(text)) == ["cluster.status", "-H pve01 cluster.join", "ha.status", "run.list"]
+    text = (
+        "Run `pvefleet run.list`.\n\n| a |\n|---|\n| `fab -H pve01 cluster.join` |\n\n"
+        "```sh\nssh pve01 pvefleet cluster.logs \\\n --grep 'a|b' | less  # pvefleet is quoted\n```\n\n"
+        "```text\n$ pvefleet ha.status > file\npvefleet printed this\n```\n"
+    )
+    assert list(commands(text)) == [
+        ["run.list"],
+        ["-H", "pve01", "cluster.join"],
+        ["cluster.logs", "--grep", "a|b"],
+        ["ha.status"],
+    ]
+
+
+@pytest.mark.parametrize("page", MANUAL, ids=page_name)
+def test_tasks_and_findings_named_on_page_exist(page: Path) -> None:
+    text = page.read_text()
+    tasks = re.findall(rf"`((?:{'|'.join(ns.collections)})\.[a-z-]+)[` ]", text)
+    codes = re.findall(r"\b[A-Z]{3}-[EWI]-\d{4}\b", text)
+
+    assert set(tasks) - {*ns.task_names, "replication.cfg"} == set()
+    assert set(codes) - {kind.code for kind in CATALOGUE} == set()
+
+
+@pytest.mark.parametrize("page", [*PAGES, ROOT / "CHANGELOG.md", ROOT / "benchmarks/results.md"], ids=page_name)
+def test_links_on_page_resolve(page: Path) -> None:
+    targets = [token.attrGet("href") or token.attrGet("src") for token in tokens(page.read_text())]
+    broken = []
+    for url in {urlsplit(str(target)) for target in targets if target}:
+        file = page.parent / url.path if url.path else page
+        if not url.scheme and (not file.exists() or (url.fragment and url.fragment not in anchors(file))):
+            broken.append(url.geturl())
+    assert broken == []
+
+
+def test_readme_links_to_every_page() -> None:
+    readme = (ROOT / "README.md").read_text()
+    assert [page.name for page in DOCS if f"(docs/{page.name})" not in readme] == []
+
+
+@pytest.mark.parametrize("page", [page for page in DOCS if page.name not in DEVELOPER_PAGES], ids=page_name)
+def test_manual_calls_the_program_pvefleet(page: Path) -> None:
+    assert re.findall(r"(?:`|^|\$ |/)(?:fab|inv) [^`\n]*", re.sub(r"<!--.*?-->", "", page.read_text()), re.M) == []
+
+
+def test_manual_stays_within_its_word_limit() -> None:
+    assert sum(len(page.read_text().split()) for page in MANUAL) <= MAX_WORDS
+
+
+def test_example_procedure_builds_its_steps() -> None:
+    (example,) = [
+        token.content for token in tokens((ROOT / "docs/procedures.md").read_text()) if token.info == "python"
+    ]
+    names: dict[str, Any] = {"__name__": __name__}
+    exec(example, names)
+
+    procedure = names["RestartCorosync"](nodes=("pve01",))
+    (lane,) = procedure.lanes(names["Premise"](("pve01",), {"pve01": "boot"}))
+
+    assert [step.id for step in lane.steps] == ["restart/pve01"]

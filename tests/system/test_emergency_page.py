@@ -1,4 +1,4 @@
-"""docs/emergency.md tells of a dead node, from the first command to guests that run again: it is played on a lab."""
+"""Replay the dead-node session of docs/emergency.md on a lab, and compare the page with the real output."""
 
 from __future__ import annotations
 
@@ -22,8 +22,10 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 ROOT = Path(__file__).resolve().parents[2]
 STORY = re.compile(r"<!-- story -->\n+```text\n(.*?)```", re.S)
 LEFT_OUT = "…"
-"""Stands in the place of any lines."""
+"""Marks any number of omitted lines."""
 ASKS = re.compile(r"^Type '(.*)' to ", re.M)
+PVEFLEET = (sys.executable, "-c", "from pvefleet.__main__ import main; main()")
+"""The entry point of the installed command, which a checkout's environment does not have."""
 
 
 @pytest.fixture
@@ -47,10 +49,11 @@ def told() -> list[tuple[str, list[str]]]:
 def typed(command: str, lab: Lab, state: Path) -> list[str]:
     """What stands on the screen after a command, whose question is answered as it asks for."""
     program, *words = command.split()
+    assert program == "pvefleet"
     environment = os.environ | {"PVEFLEET_HOSTS": str(lab.hosts_toml), "PVEFLEET_STATE": str(state), "NO_COLOR": "1"}
     environment.pop("COLUMNS", None)
     with terminal() as screen:
-        argv = [str(Path(sys.executable).with_name(program)), *words]
+        argv = [*PVEFLEET, *words]
         running = subprocess.Popen(
             argv, cwd=ROOT, env=environment, stdin=screen.its, stdout=screen.its, stderr=screen.its
         )
@@ -72,11 +75,13 @@ def answer(running: subprocess.Popen[bytes], screen: Terminal) -> None:
 
 
 def alike(line: str) -> str:
-    """A line without what differs from one time to the next: numbers, and how soon something was done."""
-    return re.sub(r"[0-9a-f]*\d[0-9a-f]*", "0", re.sub(r", after [\d.]+ s$", "", " ".join(line.split())))
+    """Return *line* without the parts that differ between runs: numbers, ages and step durations."""
+    line = re.sub(r", after [\d.]+ s$", "", " ".join(line.split()))
+    line = re.sub(r"\b\d+[dhms]( \d+[hms])?\b", "AGE", line)
+    return re.sub(r"[0-9a-f]*\d[0-9a-f]*", "0", line)
 
 
-def test_the_page_is_what_happens(lab: Lab, tmp_path: Path) -> None:
+def test_emergency_page_matches_the_real_output(lab: Lab, tmp_path: Path) -> None:
     onboot = "cd /etc/pve/nodes/pve03/lxc && { echo 'onboot: 1'; cat 105.conf; } >/tmp/105 && cat /tmp/105 >105.conf"
     assert lab.exec("pve03", ["sh", "-c", onboot])[0] == 0
     lab.kill("pve03")
