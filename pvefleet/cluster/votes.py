@@ -154,7 +154,10 @@ def _waits_for_all(
     present = {member.nodeid for _, status in views for member in status.members}
     away = [peer.name for peer in members.peers if peer.nodeid not in present]
     if waiting and away:
-        message = f"{node} would not regain quorum after a restart: wait_for_all requires offline {', '.join(away)}"
+        message = (
+            f"{node} would not regain quorum after a corosync restart: wait_for_all requires all nodes to be online "
+            f"(offline: {', '.join(away)})"
+        )
         yield WOULD_WAIT_FOR_ALL.finding(node, message, [f"wait_for_all is enabled on {', '.join(waiting)}"])
 
 

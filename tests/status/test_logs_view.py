@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import re
+import time
 
 import pytest
 
@@ -94,3 +95,15 @@ def test_printing_grows_linearly_with_the_messages() -> None:
         return count_operations(lambda: present(many, as_json=False, out=io.StringIO()))
 
     assert operations(2000) <= 12 * operations(200)
+
+
+def test_log_times_are_shown_in_the_operators_time_zone(monkeypatch: pytest.MonkeyPatch) -> None:
+    try:
+        with monkeypatch.context() as patch:
+            patch.setenv("TZ", "JST-9")
+            time.tzset()
+            lines = shown(report(LogLine(60.5, "pve02", "pmxcfs", None, "up"), cut=False), io.StringIO())
+    finally:
+        time.tzset()
+
+    assert lines == ["1970-01-01 09:01:00.500 JST pve02 pmxcfs: up"]

@@ -65,7 +65,7 @@ def test_a_run_of_the_cluster_that_was_there_before(operator: Operator, lab: Lab
     again = operator.fab("snapshot.create", "100", "before", "--yes", **ours)
 
     assert (listed.exit, listed.out.strip()) == (0, "[]")
-    assert "a run of another cluster holds the lease on pve02" in listed.err
+    assert "a run of another cluster left its lease on pve02" in listed.err
     assert resumed.exit == 3
     assert "belongs to another cluster" in resumed.err
     assert begun.exit == 3
