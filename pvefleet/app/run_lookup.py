@@ -38,4 +38,4 @@ def _not_ours(stranger: KnownRun, known: Known) -> Refused:
         hint = f"{inside[0]} is in that cluster and holds the run's lease; use run.show {header.id} on that node"
     else:
         hint = "set PVEFLEET_HOSTS to the hosts.toml of that cluster"
-    return Refused(f"{run} belongs to another cluster: {stranger.judgement.why}", hint=hint)
+    return Refused(f"{run} is from another cluster: {stranger.judgement.why}", hint=hint)

@@ -305,7 +305,7 @@ def _release(fleet: Fleet, run: str, known: Known, options: ChangeOptions, held:
     what = "is closed" if known.runs else "was never started"
     left: tuple[str, ...] = ()
     if stranger:
-        what = f"belongs to another cluster: {stranger.judgement.why}"
+        what = f"is from another cluster: {stranger.judgement.why}"
         left = shown.left_behind(stranger.entries, _lanes(stranger) or ())
     elif any(one.run == run for one in known.brought):
         what = "belongs to another cluster"

@@ -118,7 +118,7 @@ def _held(node: Node, run: str, owner: str) -> NotNow:
 def _brought(node: Node, run: str, owner: str, whose: Judgement) -> NodeUnfit:
     return NodeUnfit(
         node.name,
-        f"{node.name} holds the lease of run {run}{f' of {owner}' if owner else ''}, which belongs to another cluster: "
+        f"{node.name} holds the lease of run {run}{f' of {owner}' if owner else ''}, which is from another cluster: "
         f"{whose.why}",
         hint=f"release the lease (this changes nothing else): {PROGRAM} run.clean --run {run}",
     )

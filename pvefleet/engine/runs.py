@@ -169,7 +169,7 @@ def _take_over(
     header = known.header
     whose = judge(header.fingerprint, {node.name: node.fingerprint for node in facts.seen}, header.nodes)
     if whose.whose is Whose.ANOTHER:
-        raise Refused(f"run {header.id} belongs to another cluster: {whose.why}")
+        raise Refused(f"run {header.id} is from another cluster: {whose.why}")
     claimed = header if header.fingerprint.known else replace(header, fingerprint=facts.fingerprint)
     mine = Lease(header.id, epoch, site.owner, claimed.fingerprint)
     notes = lease.take(mine, holders, site.on_nodes, quorate=_quorate(facts)).notes

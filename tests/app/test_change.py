@@ -33,6 +33,7 @@ def fleet(stage: Stage, tmp_path: Path) -> Fleet:
     ("typed", "command"),
     [
         (["/usr/bin/fab", "cluster.restart-corosync", "--plan"], "fab cluster.restart-corosync"),
+        (["/usr/bin/fab", "--dry-run", "cluster.restart-corosync"], "fab cluster.restart-corosync"),
         (["a.pyz", "-H", "a b", "x.y", "--plan"], "python3 a.pyz -H 'a b' x.y"),
         (["/bin/pvefleet", "snapshot.prune", "@all"], "pvefleet snapshot.prune @all --apply"),
     ],
@@ -54,11 +55,11 @@ def test_the_question_says_what_is_done_and_where(
     object.__setattr__(fleet.environment, "interactive", True)
     monkeypatch.setattr(sys, "stdin", io.StringIO("n\n"))
 
-    with pytest.raises(Refused, match="the answer was no"):
+    with pytest.raises(Refused, match="canceled at the prompt"):
         change(fleet, RestartCorosync(("pve02",)), ChangeOptions())
 
     said = capsys.readouterr().err
-    assert said.startswith("Plan for lab: restart corosync on pve02, nothing speaks against it\n")
+    assert said.startswith("Plan for lab: restart corosync on pve02, all pre-checks passed\n")
     assert said.endswith("\nRestart corosync on pve02 (lab)? [y/N] ")
     assert stage.asked == []
 
@@ -69,10 +70,10 @@ def test_a_refusal_says_why_and_what_to_look_at(stage: Stage, fleet: Fleet, caps
     with pytest.raises(Refused) as caught:
         change(fleet, RestartCorosync(), ChangeOptions(yes=True))
 
-    why = "restart corosync on pve01: link 1 from pve01 to pve02 is down"
-    assert caught.value.message == f"refused, nothing was changed: {why}"
+    why = "restart corosync on pve01: corosync link 1 from pve01 to pve02 is down"
+    assert caught.value.message == f"refused, no changes were made: {why}"
     assert caught.value.hint == "fab cluster.status"
-    assert capsys.readouterr().err.endswith(f"\nrefused: {why}\n")
+    assert capsys.readouterr().err == "", "the error is the only statement of the refusal"
 
 
 def test_where_all_is_so_already_nobody_is_asked(fleet: Fleet) -> None:
@@ -81,3 +82,36 @@ def test_where_all_is_so_already_nobody_is_asked(fleet: Fleet) -> None:
     assert isinstance(report, PlanReport)
     assert (report.steps, report.exit_code) == ((), 0)
     assert report.idle == "corosync expects the votes of all nodes"
+
+
+def test_refusal_by_a_finding_states_its_message_once(
+    stage: Stage, fleet: Fleet, capsys: pytest.CaptureFixture[str]
+) -> None:
+    stage.world.kill("pve02")
+    plan = change(fleet, RestartCorosync(), ChangeOptions(plan=True))
+    assert isinstance(plan, PlanReport)
+    finding = plan.refusing[0]
+
+    with pytest.raises(Refused) as shown:
+        change(fleet, RestartCorosync(), ChangeOptions(yes=True))
+    screen = " ".join(f"{capsys.readouterr().err} {shown.value.message}".split())
+    with pytest.raises(Refused) as scripted:
+        change(fleet, RestartCorosync(), ChangeOptions(yes=True, as_json=True))
+
+    assert (screen.count(finding.message), screen.count("refused")) == (1, 1)
+    assert f"blocked by {finding.code}" in shown.value.message
+    assert finding.message in scripted.value.message
+
+
+@pytest.mark.parametrize("as_json", [False, True])
+def test_impact_is_directly_above_the_prompt(
+    fleet: Fleet, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], as_json: bool
+) -> None:
+    object.__setattr__(fleet.environment, "interactive", True)
+    monkeypatch.setattr(sys, "stdin", io.StringIO("n\n"))
+    monkeypatch.setattr(RestartCorosync, "impact", lambda *_: ("VM 100 is stopped.",))
+
+    with pytest.raises(Refused):
+        change(fleet, RestartCorosync(("pve02",)), ChangeOptions(as_json=as_json))
+
+    assert capsys.readouterr().err.endswith("Impact: VM 100 is stopped.\nRestart corosync on pve02 (lab)? [y/N] ")

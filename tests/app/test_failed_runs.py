@@ -63,7 +63,7 @@ def test_repeated_change_asks_for_its_typed_confirmation_again(tmp_path: Path, m
     stage = staged(tmp_path)
     fleet, failed = fail(stage, SET_RESTARTS, ChangeOptions(confirm="vm:102"))
 
-    with pytest.raises(Refused, match="the plan asks for a text"):
+    with pytest.raises(Refused, match="cannot ask for the confirmation text"):
         resume_run(fleet, failed, YES)
     assert asked(stage) == []
 

@@ -23,7 +23,7 @@ from tests.support.world import World
 pytestmark = pytest.mark.clocked
 
 ROOT = Path(__file__).resolve().parents[2]
-WAITS = "pve01, pve03 answered; waiting for pve02"
+WAITS = "pve01, pve03 responded; waiting for pve02"
 
 
 def read(fleet: Fleet, there: Terminal, meanwhile: list[str]) -> None:

@@ -103,7 +103,7 @@ def test_of_several_one_has_to_be_named(fleet: Fleet, tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="2 runs are open") as caught:
         clean_run(fleet, "", ChangeOptions(yes=True))
 
-    assert "--run names one: 20261121-032104-0000, 20261121-032104-0001" in caught.value.hint
+    assert "select a run with --run: 20261121-032104-0000, 20261121-032104-0001" in caught.value.hint
     assert all(lease.exists() for lease in left)
 
 
@@ -118,7 +118,10 @@ def test_what_was_stated_of_a_silent_node_has_to_be_stated_again_before_its_run_
         journal(tmp_path / name / "runs", header)
     dead = replace(fleet, nodes=(*fleet.nodes, Dead("pve03")))
 
-    for typed, said in (("", "asks for a text"), ("pve02 is off", "is not 'pve03 is off'")):
+    for typed, said in (
+        ("", "cannot ask for the confirmation text"),
+        ("pve02 is off", "does not match the confirmation text 'pve03 is off'"),
+    ):
         with pytest.raises(Refused, match=said):
             resume_run(dead, run, ChangeOptions(yes=True, confirm=typed))
 
@@ -179,8 +182,8 @@ def test_another_clusters_run_is_not_listed_and_refused_by_all_with_whose_it_is(
 
     mine = sha256(KEY).hexdigest()[:12]
     assert set(said) == {
-        f"run {RUN} (cluster.restart-corosync, begun by me@here at 2026-11-21T03:21:04Z) is not this cluster's: "
-        f"it is of the cluster with authkey bbbbbbbbbbbb, and this one has authkey {mine}"
+        f"run {RUN} (cluster.restart-corosync, started by me@here at 2026-11-21T03:21:04Z) is from another cluster: "
+        f"it belongs to the cluster with authkey bbbbbbbbbbbb, but this cluster has authkey {mine}"
     }
     assert (list_runs(cluster).runs, list_runs(cluster).notes) == ((), ())
     assert clean_run(cluster, "", ChangeOptions(yes=True)).run == "", "nothing is open here"  # type: ignore[union-attr]
@@ -194,13 +197,13 @@ def test_a_lease_that_a_node_has_brought_is_told_and_given_up(cluster: Fleet, tm
         journal(tmp_path / "pve02" / "runs", HEADER)
 
     (note,) = list_runs(cluster).notes
-    with pytest.raises(Refused, match="no terminal to ask on"):
+    with pytest.raises(Refused, match="without a terminal"):
         clean_run(cluster, "", ChangeOptions())
     assert lease.exists()
     report = clean_run(cluster, "", ChangeOptions(yes=True))
 
-    assert note == f"pve02 came with the lease of another cluster's run: fab run.clean --run {RUN} gives it up"
-    assert report == RunNoteReport(RUN, "its lease is given up", ("pve02",), ())
+    assert note == f"a run of another cluster left its lease on pve02; release it: fab run.clean --run {RUN}"
+    assert report == RunNoteReport(RUN, "lease released", ("pve02",), ())
     assert not lease.exists()
 
 
@@ -218,10 +221,10 @@ def test_of_a_lease_whose_node_is_still_in_the_other_cluster_nothing_is_given_up
     with pytest.raises(Refused) as caught:
         clean_run(mixed, RUN, ChangeOptions(yes=True))
 
-    assert caught.value.hint == f"pve03 itself is in that one, and holds its lease: there, inv run.show {RUN}"
+    assert caught.value.hint == f"pve03 is in that cluster and holds the run's lease; use run.show {RUN} on that node"
     assert (third / "lease").exists()
     assert list_runs(mixed).notes == (
-        f"pve03: run {RUN} holds the lease, and it is another cluster's: fab run.show {RUN} says whose",
+        f"a run of another cluster holds the lease on pve03; show details: fab run.show {RUN}",
     )
 
 
@@ -238,7 +241,7 @@ def test_with_a_replaced_key_the_lease_is_given_up_and_what_stays_set_is_named(c
 
     report = clean_run(cluster, RUN, ChangeOptions(yes=True))
 
-    assert report == RunNoteReport(RUN, f"its lease is given up; not put back: {disarms.title}", NAMES, ())
+    assert report == RunNoteReport(RUN, f"lease released; not reverted: {disarms.title}", NAMES, ())
 
 
 def test_whose_an_older_versions_run_is_has_to_be_said_before_it_goes_on(
@@ -251,14 +254,14 @@ def test_whose_an_older_versions_run_is_has_to_be_said_before_it_goes_on(
     shown = show_run(cluster, RUN)
     monkeypatch.setattr("sys.stdin", io.StringIO("no\n"))
     attended = replace(cluster, environment=Environment({"PVEFLEET_STATE": str(tmp_path / "state")}, True))
-    with pytest.raises(Refused, match="the answer was no"):
+    with pytest.raises(Refused, match="canceled at the prompt"):
         resume_run(attended, RUN, ChangeOptions())
 
     assert (
-        "of a cluster named lab, and it does not say which cluster it is of. Is it this one?" in capsys.readouterr().err
+        "named lab, but it has no cluster fingerprint. Does the run belong to this cluster?" in capsys.readouterr().err
     )
     assert row.id == RUN
-    assert shown.notes[0] == "it does not say which cluster it is of"
+    assert shown.notes[0] == "it has no cluster fingerprint"
 
 
 @pytest.mark.parametrize(
@@ -325,7 +328,7 @@ OLD, NEW = "20261120-000000-0001", "20261121-000000-0001"
 
 
 def test_without_a_name_the_newest_run_is_shown(cluster: Fleet, tmp_path: Path) -> None:
-    assert show_run(cluster) == RunNoteReport("", "no run is known", NAMES, ())
+    assert show_run(cluster) == RunNoteReport("", "no runs found", NAMES, ())
 
     begun(tmp_path, OLD, NEW, over=NEW)
 
@@ -346,7 +349,7 @@ def test_without_a_name_the_newest_open_run_is_asked_about(
 
     begun(tmp_path, OLD, NEW, over=NEW)
     monkeypatch.setattr("sys.stdin", io.StringIO("no\n"))
-    with pytest.raises(Refused, match="the answer was no"):
+    with pytest.raises(Refused, match="canceled at the prompt"):
         take_up(attended, "", ChangeOptions())
 
     assert f" run {OLD} of me@here (lab): restart corosync on 2 nodes? [y/N]" in capsys.readouterr().err
@@ -355,8 +358,9 @@ def test_without_a_name_the_newest_open_run_is_asked_about(
 def test_where_nobody_is_asked_there_must_be_no_choice(cluster: Fleet, tmp_path: Path) -> None:
     begun(tmp_path, OLD, NEW)
 
-    with pytest.raises(UsageError, match="2 runs are open: name one"):
+    with pytest.raises(UsageError, match="2 runs are open") as caught:
         undo_run(cluster, "", ChangeOptions(yes=True))
+    assert caught.value.hint == f"specify a run ID: {NEW}, {OLD}"
 
 
 def test_what_a_process_of_this_machine_works_on_is_left_to_it(cluster: Fleet, tmp_path: Path) -> None:
@@ -366,11 +370,14 @@ def test_what_a_process_of_this_machine_works_on_is_left_to_it(cluster: Fleet, t
         taken, seen = undo_run(cluster, "", ChangeOptions(yes=True)), show_run(cluster)
     after = show_run(cluster)
 
-    assert taken == RunNoteReport("", f"run {OLD} is running, and no other is open", NAMES, ())
+    assert taken == RunNoteReport("", f"run {OLD} is in progress, and no other run is open", NAMES, ())
     assert isinstance(seen, ShownRun)
     assert isinstance(after, ShownRun)
-    assert (seen.notes, seen.next_command) == (("its process runs",), f"fab run.show {OLD}")
-    assert (after.notes, after.next_command) == (("the process that worked on it has ended",), f"fab run.resume {OLD}")
+    assert (seen.notes, seen.next_command) == (("the run is still in progress",), f"fab run.show {OLD}")
+    assert (after.notes, after.next_command) == (
+        ("the pvefleet process of this run has exited",),
+        f"fab run.resume {OLD}",
+    )
 
 
 def test_a_run_is_asked_to_pause_by_the_beginning_of_its_name(cluster: Fleet, tmp_path: Path) -> None:

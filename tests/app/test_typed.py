@@ -26,5 +26,5 @@ def test_without_a_terminal_it_is_the_next_line_of_standard_input(monkeypatch: p
 def test_where_there_is_none_nothing_begins(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO(""))
 
-    with pytest.raises(Refused, match="there is no Password of root on pve01"):
+    with pytest.raises(Refused, match="required input is missing: Password of root on pve01"):
         Typed(ALONE)("Password of root on pve01")

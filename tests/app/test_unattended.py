@@ -30,7 +30,7 @@ def test_a_finding_is_told_when_it_is_new_and_then_no_more(tmp_path: Path, capsy
     told = []
     for lines in (["100: a"], ["100: a"], ["100: a", "101: b"], [], ["100: a"]):
         tell_once(tmp_path / "told", APPLY, report(*lines))
-        told.append(capsys.readouterr().err.rpartition("told once): ")[2].strip())
+        told.append(capsys.readouterr().err.rpartition("reported only once): ")[2].strip())
 
     assert told == ["100: a", "", "101: b", "", "100: a"]
     assert [path.name for path in (tmp_path / "told").iterdir()] == ["lab-snapshot.apply-daily"]

@@ -56,8 +56,10 @@ def test_a_change_whose_process_may_live_is_a_note(stage: Stage) -> None:
     (one,) = found(stage)
 
     assert (one.code, one.subject) == ("RUN-I-0002", RUN)
-    assert one.message.startswith("cluster.restart-corosync of somebody@somewhere is under way since 2026-11-21T03:")
-    assert objection(one.fix) == ""
+    assert one.message.startswith(
+        "cluster.restart-corosync by somebody@somewhere is in progress (started 2026-11-21T03:"
+    )
+    assert objection(one) == ""
 
 
 def test_one_that_has_said_nothing_for_long_is_to_be_ended(stage: Stage) -> None:
@@ -65,9 +67,9 @@ def test_one_that_has_said_nothing_for_long_is_to_be_ended(stage: Stage) -> None
     (one,) = found(stage)
 
     assert one.code == "RUN-W-0001"
-    assert one.evidence[1] == "it holds pve01, pve02, pve03; its last word was 3h ago"
-    assert one.fix == f"Go on with it: fab run.resume {RUN}. Or take it back: fab run.undo {RUN}"
-    assert objection(one.fix) == ""
+    assert one.evidence[1] == "lease held on pve01, pve02, pve03; last journal entry 3h ago"
+    assert one.fix == f"Resume the run: fab run.resume {RUN}. Or undo the run: fab run.undo {RUN}"
+    assert objection(one) == ""
 
 
 @pytest.mark.parametrize("state", [RunState.PAUSED, RunState.STOPPED, RunState.STUCK])
@@ -97,8 +99,8 @@ def test_a_lease_that_a_node_has_kept_beyond_the_end_is_told_of_by_that_node(sta
     (one,) = found(stage)
 
     assert (one.code, one.fix.rpartition(": ")[2]) == ("RUN-W-0003", f"fab run.clean --run {RUN}")
-    assert one.message.startswith("pve03 still holds the lease")
-    assert one.message.endswith("which is over")
+    assert one.message.startswith("stale lease on pve03: cluster.restart-corosync")
+    assert one.message.endswith("has already finished")
 
 
 def test_a_lease_of_a_change_that_never_began_is_left_as_well(stage: Stage) -> None:
@@ -106,8 +108,8 @@ def test_a_lease_of_a_change_that_never_began_is_left_as_well(stage: Stage) -> N
         path.unlink()
     hours_pass(stage)
 
-    assert [(one.code, one.message.rpartition(", ")[2]) for one in found(stage)] == [
-        ("RUN-W-0003", "which was never begun")
+    assert [(one.code, one.message.rpartition("somewhere ")[2]) for one in found(stage)] == [
+        ("RUN-W-0003", "was never started")
     ]
 
 
@@ -117,8 +119,8 @@ def test_a_lease_from_another_cluster_is_no_change_of_this_one(stage: Stage) -> 
         node.authority = "d" * 64
     hours_pass(stage)
 
-    assert [(one.code, one.message.rpartition(", ")[2]) for one in found(stage)] == [
-        ("RUN-W-0003", "which is another cluster's")
+    assert [(one.code, one.message.rpartition("somewhere ")[2]) for one in found(stage)] == [
+        ("RUN-W-0003", "belongs to another cluster")
     ]
 
 

@@ -90,7 +90,7 @@ def test_a_run_of_another_cluster_is_a_stranger(first: Stage, second: Stage) -> 
 def test_nothing_takes_it_up_whoever_asks(first: Stage, second: Stage) -> None:
     process = on(second, first)
 
-    with pytest.raises(Refused, match="is not this cluster's: it is of the cluster with authkey aaaaaaaaaaaa"):
+    with pytest.raises(Refused, match="is from another cluster: it belongs to the cluster with authkey aaaaaaaaaaaa"):
         resumed_by_force(process, copies.look(process.site()))
 
     assert second.asked == []
@@ -101,7 +101,7 @@ def test_a_node_that_came_with_a_lease_is_told_of_and_keeps_others_out(first: St
     process = on(second, first)
 
     known = copies.look(process.site())
-    with pytest.raises(Refused, match=f"pve02 holds the lease of run {RUN} .* not this cluster's") as caught:
+    with pytest.raises(Refused, match=f"pve02 holds the lease of run {RUN} .* is from another cluster") as caught:
         start(process, NEXT)
 
     assert [(one.node, one.run) for one in known.brought] == [("pve02", RUN)]
@@ -146,7 +146,7 @@ def test_a_journal_of_an_older_version_that_no_node_knows_is_of_another_cluster(
     known = copies.look(on(second, first).site())
 
     assert known.runs == ()
-    assert "none of its nodes knows of it" in known.strangers[0].judgement.why
+    assert "none of its nodes (pve01, pve02, pve03) has its journal" in known.strangers[0].judgement.why
 
 
 @pytest.mark.parametrize(("cluster", "nodes"), [("other", ("pve01",)), ("lab", ("elsewhere",))])

@@ -117,7 +117,7 @@ def test_a_node_that_is_back_gets_its_own_settings_as_restore_says(node: Path) -
     (cluster / "nodes/pve01").mkdir(parents=True)
 
     said = (made / "RESTORE").read_text()
-    commands = said[said.index("  for file in") : said.index("and on NAME itself")]
+    commands = said[said.index("  for file in") : said.index("Then, on NAME")]
     commands = commands.replace("NAME", "pve01").replace(" /etc/pve/", f" {cluster}/")
     subprocess.run(["/bin/sh", "-euc", commands], cwd=made, check=True)
 

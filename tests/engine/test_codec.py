@@ -59,14 +59,14 @@ GOOD: dict[str, Any] = encode(Outer(("a",), (1, True), None, {}, frozenset({Colo
 @pytest.mark.parametrize(
     ("change", "what"),
     [
-        ({"names": "a"}, "Outer.names: a list is expected"),
-        ({"names": [1]}, r"Outer.names\[0\]: str is expected"),
-        ({"pair": [1]}, "Outer.pair: 2 values"),
-        ({"pair": [True, True]}, r"Outer.pair\[0\]: int is expected, not True"),
+        ({"names": "a"}, "Outer.names: expected a list"),
+        ({"names": [1]}, r"Outer.names\[0\]: expected str"),
+        ({"pair": [1]}, "Outer.pair: expected 2 values"),
+        ({"pair": [True, True]}, r"Outer.pair\[0\]: expected int, got True"),
         ({"inner": {"name": "x"}}, "Outer.inner lacks weight"),
-        ({"by_name": []}, "Outer.by_name: an object"),
-        ({"colours": ["green"]}, "'green' is no Colour"),
-        ({"more": 1}, "Outer has more, which a newer version of pvefleet wrote"),
+        ({"by_name": []}, "Outer.by_name: expected an object"),
+        ({"colours": ["green"]}, "'green' is not a valid Colour"),
+        ({"more": 1}, "Outer has fields from a newer version of pvefleet: more"),
     ],
 )
 def test_what_does_not_fit_is_refused_and_named(change: dict[str, Any], what: str) -> None:

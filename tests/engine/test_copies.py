@@ -80,8 +80,8 @@ def test_a_damaged_file_hides_no_other_run_and_keeps_none_from_beginning(tmp_pat
 
     assert [one.header.id for one in known.runs] == ["20261121-000000-0001", "20251121-000001-0001"]
     assert known.damaged == (
-        "this machine: run 20251121-000000-0001: it is damaged",
-        "this machine: run 20251121-000002-0001: it cannot be read",
+        "this workstation: run 20251121-000000-0001: the journal header is corrupt",
+        "this workstation: run 20251121-000002-0001: the journal could not be read",
     )
 
     for number in range(1, KEPT + 1):

@@ -91,7 +91,7 @@ def test_a_command_that_ends_well(machine: Machine) -> None:
 def test_one_that_fails_without_a_task_of_proxmox_ve_is_judged_by_its_exit_status(machine: Machine) -> None:
     machine.start(detached.start("pve04", "broken", ("sh", "-c", "echo no quorum >&2; exit 17"), seconds=60))
 
-    assert machine.tasks()[0].failure == "no quorum (exit 17)"
+    assert machine.tasks()[0].failure == "no quorum (exit status 17)"
 
 
 def test_a_damaged_exit_status_hides_no_other_task(machine: Machine) -> None:
@@ -100,7 +100,7 @@ def test_a_damaged_exit_status_hides_no_other_task(machine: Machine) -> None:
     (machine.root / "tasks" / "first" / "exit").write_bytes(b"\xff\n")
 
     assert [(one.name, one.failure) for one in machine.tasks()] == [
-        ("first", "it was stopped in the middle"),
+        ("first", "the task was interrupted"),
         ("second", ""),
     ]
 
@@ -122,7 +122,7 @@ def test_what_is_typed_goes_through_a_pipe_and_leaves_no_file(machine: Machine) 
     [
         ("copy corosync auth key\nTASK OK\n", ""),
         ("\nTASK ERROR: 401 authentication failure\n", "401 authentication failure"),
-        ("waiting for quorum...\n", "it was stopped in the middle"),
+        ("waiting for quorum...\n", "the task was interrupted"),
     ],
 )
 def test_the_status_of_proxmox_ves_task_decides_and_not_the_exit_status(

@@ -55,7 +55,7 @@ def test_the_first_command_that_failed_is_quoted(output: str, said: str) -> None
 
 @pytest.mark.parametrize(
     ("output", "said"),
-    [("", "nothing"), ("armed\nexit 0\nthe record has changed\n\nexit 75\n", "the record has changed")],
+    [("", "no output"), ("armed\nexit 0\nthe record has changed\n\nexit 75\n", "the record has changed")],
 )
 def test_one_that_refuses_is_quoted_by_its_last_line(output: str, said: str) -> None:
     assert last_words(output) == said

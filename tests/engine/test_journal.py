@@ -63,7 +63,11 @@ def test_a_header_of_format_1_is_read_for_ever() -> None:
 
 @pytest.mark.parametrize(
     ("text", "why"),
-    [(f'{{"format": {FORMAT + 1}}}', "a newer version of pvefleet wrote it"), ("{}", "not a journal"), ("[", "JSON")],
+    [
+        (f'{{"format": {FORMAT + 1}}}', "written by a newer version of pvefleet"),
+        ("{}", "invalid journal header"),
+        ("[", "JSON"),
+    ],
 )
 def test_what_is_no_header_of_ours_is_refused(text: str, why: str) -> None:
     with pytest.raises(BadJournal, match=why):

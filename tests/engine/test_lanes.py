@@ -255,7 +255,7 @@ def test_interrupted_it_has_nothing_more_begin_on_the_nodes(tmp_path: Path) -> N
             raise KeyboardInterrupt
 
     plan = planning.plan(Pack(9), process.site().observe(frozenset()), ())
-    with pytest.raises(Interrupted, match="nothing else begins"):
+    with pytest.raises(Interrupted, match="no further step starts"):
         runs.start(plan, replace(process.site(), tell=interrupt), RUN)
 
     found = [stage.root / "nodes" / name / "pvefleet" / "runs" / RUN / "pause" for name in ("pve01", "pve02", "pve03")]

@@ -66,9 +66,9 @@ def test_late_node_with_the_lease_of_another_run_is_left_alone(tmp_path: Path) -
     report = run_with_late_node(stage.process("one"))
 
     assert [step.phase for step in report.steps] == ["done", "refused"]
-    assert "another change holds the cluster: run 20261120-000000-0001" in report.steps[1].why
+    assert "another change has locked the cluster: run 20261120-000000-0001" in report.steps[1].why
     assert lease_file(stage).read_text().startswith("20261120-000000-0001")
 
 
 def test_missing_lease_is_not_blamed_on_a_resume() -> None:
-    assert "the node has lost the lease" in superseded("pve02", "nobody holds the lease, attempt 0").hint
+    assert "the node lost the lease" in superseded("pve02", "the lease is held by no run, attempt 0").hint

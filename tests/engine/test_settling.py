@@ -26,7 +26,7 @@ def test_a_long_wait_leaves_the_nodes_most_of_their_time(waited: float, look: fl
 
 
 @pytest.mark.parametrize(
-    ("timed", "began", "said"), [(False, 0.0, ""), (True, 0.0, "after 2.0 s at most"), (True, 1.5, "after 1.5 s")]
+    ("timed", "began", "said"), [(False, 0.0, ""), (True, 0.0, "within 2.0 s"), (True, 1.5, "after 1.5 s")]
 )
 def test_a_step_that_measures_tells_a_time_even_if_the_first_look_finds_it_done(
     timed: bool, began: float, said: str

@@ -24,7 +24,7 @@ from pvefleet.facts.sources import Answer, Answers
 pytestmark = pytest.mark.clocked
 
 NONCE = "0a7c"
-MIDDLE = "it was stopped in the middle"
+MIDDLE = "the task was interrupted"
 
 
 @dataclass
@@ -106,7 +106,7 @@ def test_one_whose_end_is_to_be_seen_stays(machine: Machine) -> None:
 def test_one_that_fails_is_judged_by_its_exit_status_and_its_last_words(machine: Machine) -> None:
     machine.start("sh", "-c", "echo first; echo 'VM is locked (backup)' >&2; exit 255")
 
-    until(lambda: machine.failures() == ["VM is locked (backup) (exit 255)"])
+    until(lambda: machine.failures() == ["VM is locked (backup) (exit status 255)"])
     assert machine.start("true") == "exit 0\n"
     until(lambda: machine.tasks() == ())
 
@@ -116,7 +116,7 @@ def test_a_migration_that_fails_is_told_by_its_own_error(machine: Machine) -> No
     log = Path(__file__).parents[1] / "fixtures" / "pve-9.2" / "task_log--migration-problems.out"
     machine.start("sh", "-c", f"cat {log}; echo 'migration problems'; exit 255")
 
-    why = "online migrate failure - drive-scsi0: throttle node without file child node name! (exit 255)"
+    why = "online migrate failure - drive-scsi0: throttle node without file child node name! (exit status 255)"
     until(lambda: machine.failures() == [why])
 
 
@@ -125,13 +125,15 @@ def test_what_mends_decides_how_it_has_ended_and_knows_how_it_did(machine: Machi
     for task, exits in (("fails", 3), ("comes-right", 1), ("well", 0)):
         machine.start("sh", "-c", f"exit {exits}", task=task, mend=mend)
 
-    until(lambda: [(task.name, task.failure) for task in machine.tasks()] == [("fails", "better after 3 (exit 2)")])
+    until(
+        lambda: [(task.name, task.failure) for task in machine.tasks()] == [("fails", "better after 3 (exit status 2)")]
+    )
 
 
 def test_a_program_that_is_not_there_fails_with_these_words(machine: Machine) -> None:
     machine.start("no-such-program")
 
-    until(lambda: machine.failures() == ["no-such-program: No such file or directory (exit 127)"])
+    until(lambda: machine.failures() == ["no-such-program: No such file or directory (exit status 127)"])
 
 
 def test_it_finds_the_signals_and_the_time_zone_of_a_service_and_no_open_files(machine: Machine) -> None:
@@ -140,7 +142,7 @@ def test_it_finds_the_signals_and_the_time_zone_of_a_service_and_no_open_files(m
     machine.start("bash", "-c", f"trap - PIPE; {tell.replace('exit 7', 'exit $((PIPESTATUS[0] - 134))')}")
 
     # ls itself opens the folder that it lists.
-    until(lambda: machine.failures() == ["none C.UTF-8 /root 0022 4 (exit 7)"])
+    until(lambda: machine.failures() == ["none C.UTF-8 /root 0022 4 (exit status 7)"])
 
 
 def test_a_second_start_is_refused_while_the_first_runs(machine: Machine) -> None:
@@ -148,7 +150,7 @@ def test_a_second_start_is_refused_while_the_first_runs(machine: Machine) -> Non
     wait = ("sh", "-c", f"until [ -e {gate} ]; do sleep 0.05; done")
 
     assert machine.start(*wait) == "exit 0\n"
-    assert machine.begin([queued("take-100", *wait)]) == {0: (f"take-100 still runs\nexit {REFUSED}\n", True)}
+    assert machine.begin([queued("take-100", *wait)]) == {0: (f"take-100 is still running\nexit {REFUSED}\n", True)}
     assert machine.results == []
 
     gate.touch()
@@ -173,7 +175,7 @@ def test_one_that_takes_too_long_is_stopped_with_all_that_it_has_begun(machine: 
     long = queued("long", "sh", "-c", f"sh -c 'echo $$ >{machine.root}/pid; sleep 60'; true", seconds=0.6, most=2)
     machine.begin([beside], [long])
 
-    until(lambda: machine.failures() == ["", "it said nothing (exit 124)"])
+    until(lambda: machine.failures() == ["", "no output (exit status 124)"])
     gate.touch()
     begun = Path(f"/proc/{(machine.root / 'pid').read_text().strip()}/stat")
     until(lambda: not begun.exists() or begun.read_text().rpartition(") ")[2].startswith("Z"))
@@ -273,7 +275,7 @@ def test_nothing_is_begun_where_it_cannot_be_known_what_it_depends_on(machine: M
     """Answered late, it would take for old what is new: that the node whose guest it starts is back."""
     told = machine.begin([queued("start-100", "true", stays=True, unless="exit 1")], [queued("start-101", "true")])
 
-    assert told[0] == (f"start-100: what it depends on did not answer\nexit {REFUSED}\n", True)
+    assert told[0] == (f"start-100: the pre-check command did not respond\nexit {REFUSED}\n", True)
     assert told[1] == ("exit 0\n", False)
 
 
@@ -323,7 +325,7 @@ def test_what_cannot_be_begun_says_why_and_keeps_no_other(machine: Machine) -> N
 
     told = machine.begin([queued(long, "true")], [queued("other", "true")])
 
-    assert told[0] == (f"{long} could not be begun: File name too long\nexit 1\n", False)
+    assert told[0] == (f"{long} could not be started: File name too long\nexit 1\n", False)
     assert told[1] == ("exit 0\n", False)
 
 

@@ -98,7 +98,7 @@ def test_an_overtaken_process_can_do_nothing(operator: Operator, lab: Lab, tmp_p
     code, _, err = first.end()
 
     assert code in (3, 20), err
-    assert "this process may do nothing any more" in err
+    assert "this process no longer controls the run" in err
     assert restarted(lab, before) == {"pve01": 1, "pve02": 1, "pve03": 0}
 
 

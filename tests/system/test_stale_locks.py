@@ -19,6 +19,6 @@ def test_ha_change_waits_for_a_stale_lock_and_names_it(operator: Operator, lab: 
     changed = operator.fab("ha.add", "105", "--max-restart", "3", "--yes", seconds=240, PVEFLEET_STATE=str(tmp_path))
 
     assert changed.exit == 0, (changed.out, changed.err)
-    assert f"waiting: {lock} is locked" in changed.err
+    assert f": {lock} is locked" in changed.err
     assert b"max_restart 3" in lab.exec("pve01", ["ha-manager", "config"])[1]
     assert operator.fab("ha.remove", "105", "--yes", PVEFLEET_STATE=str(tmp_path)).exit == 0

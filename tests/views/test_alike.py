@@ -17,19 +17,21 @@ def finding(subject: str, message: str, evidence: Sequence[str] = (), fix: str =
 
 
 @pytest.mark.parametrize(
-    ("message", "of_both"),
+    ("message", "heading", "evidence"),
     [
-        ("{} is down: no answer", "pve01, pve02 are down: no answer"),
-        ("pmxcfs on {} does not answer", "pve01, pve02: pmxcfs does not answer"),
-        ("link 1 of {} is down to all other members", "pve01, pve02: link 1 is down to all other members"),
-        ("{}: maintenance", "pve01, pve02: maintenance"),
-        ("corosync would refuse these timers", "pve01, pve02: corosync would refuse these timers"),
+        ("{} is down: no answer", "pve01, pve02: node is down", ("pve01 is down: no answer (same for pve02)",)),
+        ("pmxcfs on {} hangs", "pve01, pve02: node is down", ("pmxcfs on pve01 hangs (same for pve02)",)),
+        ("{}: maintenance", "pve01, pve02: maintenance", ()),
+        ("corosync would refuse these timers", "pve01, pve02: corosync would refuse these timers", ()),
     ],
 )
-def test_the_names_stand_in_front(message: str, of_both: str) -> None:
-    (one,) = told([finding(name, message.format(name)) for name in ("pve01", "pve02")])
+def test_subjects_head_a_group_and_no_sentence_is_rebuilt(
+    message: str, heading: str, evidence: tuple[str, ...]
+) -> None:
+    (group,) = told([finding(name, message.format(name)) for name in ("pve01", "pve02")])
 
-    assert (one.finding.message, one.names, one.number) == (of_both, "pve01, pve02", 2)
+    assert (group.finding.message, group.names, group.number) == (heading, "pve01, pve02", 2)
+    assert group.finding.evidence == evidence
 
 
 def test_what_was_seen_of_all_is_said_once_and_what_was_seen_of_one_with_its_name() -> None:
@@ -41,6 +43,7 @@ def test_what_was_seen_of_all_is_said_once_and_what_was_seen_of_one_with_its_nam
     )
 
     assert one.finding.evidence == (
+        "pve01 is down (same for pve02)",
         "pve01, pve02: no answer",
         "no member for pve03",
         "pve01: its guests: 100 (qemu)",
@@ -62,21 +65,25 @@ def test_other_words_or_another_kind_are_another_finding() -> None:
 
 
 @pytest.mark.parametrize(
-    ("fix", "for_both"),
+    ("fix", "for_both", "command"),
     [
-        ("fab -H {} node.prepare", "fab -H pve01,pve02 node.prepare"),
-        ("On {}: systemctl start corosync", "On pve01, pve02: systemctl start corosync"),
-        ("See why: fab node.evidence {}", "See why: fab node.evidence pve01"),
-        ("On pve03: ha-manager remove {}", "On pve03: ha-manager remove pve01"),
+        ("`pvefleet -H {subject} node.prepare`", "fab -H pve01,pve02 node.prepare", "fab -H pve01,pve02 node.prepare"),
+        ("Check: `pvefleet cluster.links`", "Check: fab cluster.links", "fab cluster.links"),
+        ("On {subject}: `uptime`", "On pve01: uptime. Do the same for pve02.", "uptime"),
+        (
+            "Check: `pvefleet node.evidence {subject}`",
+            "Check: fab node.evidence pve01. Do the same for pve02.",
+            "fab node.evidence pve01",
+        ),
     ],
 )
-def test_a_fix_is_for_all_of_them_as_far_as_its_command_takes_several(fix: str, for_both: str) -> None:
-    (one,) = told([finding(name, f"{name} is down", fix=fix.format(name)) for name in ("pve01", "pve02")])
+def test_fix_of_a_group_accounts_for_every_subject(fix: str, for_both: str, command: str) -> None:
+    (group,) = told([kind_of("NOD-E-0001").finding(name, f"{name} is down", fix=fix) for name in ("pve01", "pve02")])
 
-    assert one.finding.fix == for_both
+    assert (group.finding.fix, group.finding.commands) == (for_both, (command,))
 
 
 def test_a_name_within_another_is_left_alone() -> None:
     (one,) = told([finding(name, f"{name} is apart from pve10") for name in ("pve1", "pve2")])
 
-    assert one.finding.message == "pve1, pve2 are apart from pve10"
+    assert one.finding.evidence == ("pve1 is apart from pve10 (same for pve2)",)

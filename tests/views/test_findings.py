@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import io
-from dataclasses import replace
+
+import pytest
 
 from pvefleet.core.finding import Finding
 from pvefleet.findings.catalogue import kind_of
-from pvefleet.views.console import console
+from pvefleet.views.console import console, print_error
 from pvefleet.views.findings import print_findings
 from pvefleet.views.translation import translator
 
@@ -32,9 +33,11 @@ def test_no_finding_is_a_line() -> None:
 
 def test_what_is_the_same_on_several_nodes_is_told_once_with_their_names() -> None:
     hung = [
-        replace(
-            kind_of("PMX-E-0002").finding(name, f"pmxcfs on {name} does not answer", ["reading /etc/pve hangs"]),
-            fix=f"On {name}: systemctl restart pve-cluster",
+        kind_of("PMX-E-0002").finding(
+            name,
+            f"pmxcfs on {name} does not answer",
+            ["reading /etc/pve hangs"],
+            fix="On {subject}: `systemctl restart pve-cluster`",
         )
         for name in ("pve01", "pve03")
     ]
@@ -42,9 +45,12 @@ def test_what_is_the_same_on_several_nodes_is_told_once_with_their_names() -> No
     assert text(hung) == (
         """\
 2 critical findings
-CRITICAL  pve01, pve03: pmxcfs does not answer  [PMX-E-0002]
+CRITICAL  pve01, pve03: pmxcfs is unresponsive  [PMX-E-0002]
+          pmxcfs on pve01 does not answer (same for pve03)
           reading /etc/pve hangs
-          fix: On pve01, pve03: systemctl restart pve-cluster
+          fix: On pve01:
+            systemctl restart pve-cluster
+          Do the same for pve03.
 """
     )
 
@@ -57,10 +63,10 @@ def test_four_that_say_different_things_are_shown_one_by_one() -> None:
 
 
 def test_more_of_a_kind_are_one_with_the_first_ones_names_and_words() -> None:
-    assert text(different(8)).startswith(
+    assert text(different(8), 120).startswith(
         """\
 8 warnings
-WARNING   n0, n1, n2, n3, n4, n5 and 2 more: link is slow  [LNK-W-0003]
+WARNING   n0/link0, n1/link0, n2/link0, n3/link0, n4/link0, n5/link0 and 2 more: corosync link has high latency  [LNK-W-0003]
           link 0 of n0 is slow
           link 0 of n1 is very slow
           link 0 of n2 is very very slow
@@ -95,16 +101,45 @@ def test_another_language_tells_what_is_the_same_as_one_as_well() -> None:
 
     print_findings(alone, console(out, 80), well="", say=translator("fr"))
 
-    assert (
-        "pve01, pve03 : les horloges diffèrent  [PFL-W-0018]\n          pve01, pve03: the clock is off"
-        in out.getvalue()
-    )
+    assert "pve01, pve03 : les horloges diffèrent  [PFL-W-0018]\n" in out.getvalue()
+    assert "the clock of pve01 is off" in out.getvalue()
+    assert "the clock of pve03 is off" in out.getvalue()
 
 
 def test_a_thousand_findings_of_a_kind_are_printed_in_a_few_lines() -> None:
-    printed = text(different(1000))
+    printed = text(different(1000), 120)
 
     assert printed.startswith(
-        "1000 warnings\nWARNING   n0, n1, n2, n3, n4, n5 and 994 more: link is slow  [LNK-W-0003]\n"
+        "1000 warnings\nWARNING   n0/link0, n1/link0, n2/link0, n3/link0, n4/link0, n5/link0 and 994 more: corosync link has high latency  [LNK-W-0003]\n"
     )
     assert "and 992 more: --json shows all" in printed
+
+
+def test_each_command_of_a_fix_is_on_one_line_of_its_own() -> None:
+    long = f"zfs rename tank/{'a' * 50} tank/{'b' * 50}"
+    fix = f"Rename the volume on {{subject}}: `{long}`. Then check: `pvefleet cluster.status`"
+
+    assert text([kind_of("NOD-E-0001").finding("pve02", "pve02 is down", fix=fix)]).splitlines()[2:] == [
+        "          fix: Rename the volume on pve02:",
+        f"            {long}",
+        "          Then check:",
+        "            fab cluster.status",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("hint", "printed"),
+    [
+        ("resume the run: fab run.resume r", "resume the run:\n        fab run.resume r"),
+        ("on pve02: systemctl start corosync", "on pve02:\n        systemctl start corosync"),
+        ("run: fab ha.add 1 --accept 'X=no. why'", "run:\n        fab ha.add 1 --accept 'X=no. why'"),
+        ("fab cluster.status", "fab cluster.status"),
+        ("first: fab run.list, then wait", "first: fab run.list, then wait"),
+    ],
+)
+def test_command_that_ends_a_hint_is_on_its_own_line(
+    capsys: pytest.CaptureFixture[str], hint: str, printed: str
+) -> None:
+    print_error("failed", hint)
+
+    assert capsys.readouterr().err == f"error: failed\n  hint: {printed}\n"

@@ -40,7 +40,7 @@ def last(findings: list[Finding], width: int = 200) -> str:
 
 
 def finding(fix: str, severity: Severity = Severity.CRITICAL, message: str = "pve02 is down") -> Finding:
-    return Finding("NOD-E-0001", severity, "pve02", message, fix=fix)
+    return replace(kind_of("NOD-E-0001").finding("pve02", message, fix=fix), severity=severity)
 
 
 def down(*names: str) -> tuple[Finding, ...]:
@@ -58,10 +58,10 @@ def test_the_worst_thing_and_how_many_others() -> None:
         "CRITICAL  lab: pve02 is down: no answer, and no peer sees it"
     )
     assert first(replace(report, findings=(*down("pve02", "pve03"), split, note))) == (
-        "CRITICAL  lab: pve02, pve03 are down: no answer, and no peer sees it, and 1 more"
+        "CRITICAL  lab: pve02, pve03: node is down, and 1 more"
     )
     assert first(replace(report, findings=down("a", "b", "c", "d"))).startswith(
-        "CRITICAL  lab: a, b and 2 more are down"
+        "CRITICAL  lab: a, b and 2 more: node is down"
     )
 
 
@@ -74,18 +74,22 @@ def test_on_a_narrow_terminal_it_is_one_line_that_still_counts_the_others() -> N
     assert first(report, 60) == "CRITICAL  lab: pve02 is down: no answer, and 1 more"
     assert first(report, 44) == "CRITICAL  lab: pve02 is down, and 1 more"
     assert first(report, 30) == "CRITICAL  lab: pv…, and 1 more"
-    assert first(replace(WELL, findings=(unclear,)), 70) == "CRITICAL  lab: pve01: output was not understood"
+    assert first(replace(WELL, findings=(unclear,)), 70) == "CRITICAL  lab: pve01: output could not be parsed"
 
 
 def test_all_is_well_only_where_all_was_seen() -> None:
-    assert first(WELL) == "OK  lab: 3 of 3 nodes, nothing wrong"
-    assert first(status_report(World(3).facts())) == "OK  lab: 3 of 3 nodes, quorum, nothing wrong"
-    assert first(links_report(World(3).facts())) == "OK  lab: 3 of 3 nodes, nothing wrong with links"
-    assert first(replace(WELL, nodes_read=2)) == "UNKNOWN  lab: only 2 of 3 nodes read: nothing wrong there"
-    assert first(replace(WELL, here="pve01", nodes_read=1)) == (
-        "UNKNOWN  lab: pve01 alone looked at itself: nothing wrong there"
+    assert first(WELL) == "OK  lab: 3 of 3 nodes, no problems found"
+    assert (
+        first(status_report(World(3).facts())) == "OK  lab: 3 of 3 nodes, quorate, no problems found with basic checks"
     )
-    assert first(replace(WELL, exit_code=ExitCode.NOT_UNDERSTOOD)).startswith("UNKNOWN  lab: some of what was read")
+    assert first(links_report(World(3).facts())) == "OK  lab: 3 of 3 nodes, no problems found with links"
+    assert first(replace(WELL, nodes_read=2)) == "UNKNOWN  lab: only 2 of 3 nodes checked: no problems found"
+    assert first(replace(WELL, here="pve01", nodes_read=1)) == (
+        "UNKNOWN  lab: only the local node pve01 was checked: no problems found"
+    )
+    assert first(replace(WELL, exit_code=ExitCode.NOT_UNDERSTOOD)).startswith(
+        "UNKNOWN  lab: some command output could not be parsed"
+    )
 
 
 def test_a_cluster_of_which_nothing_was_read_is_neither_well_nor_down() -> None:
@@ -93,39 +97,37 @@ def test_a_cluster_of_which_nothing_was_read_is_neither_well_nor_down() -> None:
     for name in list(world.nodes):
         world.kill(name)
 
-    assert first(status_report(world.facts())) == "UNKNOWN  lab: none of 3 nodes could be read"
+    assert first(status_report(world.facts())) == "UNKNOWN  lab: no node could be read (0 of 3)"
 
 
 @pytest.mark.parametrize(
-    ("fix", "command"),
+    ("fix", "expected"),
     [
-        ("Look at it. Then: fab node.evidence pve02", "fab node.evidence pve02"),
-        (
-            "First: fab cluster.compare. Once all are back: fab cluster.expected --restore.",
-            "fab cluster.compare",
-        ),
-        ("Cut its power (pvefleet node.power pve02 off), then look again.", "pvefleet node.power pve02 off"),
-        ("Or: fab guest.failover pve02 --accept 'FOV-W-0012:100=it has to, now'", None),
-        ("On pve02: systemctl start corosync", "On pve02: systemctl start corosync"),
-        ("Nothing: it comes by itself.", ""),
+        ("Check the cable. Then: `pvefleet node.evidence pve02`", "fab node.evidence pve02"),
+        ("First: `pvefleet cluster.compare`. Then: `pvefleet cluster.expected --restore`", "fab cluster.compare"),
+        ("Run: `pvefleet ha.add 100 --accept 'X=it has to, now.'`", "fab ha.add 100 --accept 'X=it has to, now.'"),
+        ("Wait. Start corosync on {subject}: `systemctl start corosync`", "on pve02: systemctl start corosync"),
+        ("Wait. If this persists, on {subject}: `reboot`", "If this persists, on pve02: reboot"),
+        ("Check on any node: `pvecm status`", "Check on any node: pvecm status"),
+        ("No action is needed.", ""),
     ],
 )
-def test_the_first_command_of_a_fix_is_next(fix: str, command: str | None) -> None:
-    assert next_step([finding(fix)]) == (fix[4:] if command is None else command)
+def test_the_first_command_of_a_fix_is_next(fix: str, expected: str) -> None:
+    assert next_step([finding(fix)]) == expected
 
 
 def test_where_the_worst_has_no_fix_that_of_the_one_behind_it_is_next() -> None:
-    other = replace(finding("fab cluster.links"), code="LNK-W-0001", severity=Severity.WARNING)
+    other = replace(finding("`pvefleet cluster.links`"), code="LNK-W-0001", severity=Severity.WARNING)
 
-    assert next_step([finding(""), other]) == "fab cluster.links"
+    assert next_step([finding("No action is needed."), other]) == "fab cluster.links"
 
 
-def test_a_command_is_never_cut_and_of_several_sentences_the_last_are_kept() -> None:
-    long = f"fab cluster.set-totem {' '.join(f'--set interface.{at}.knet_ping_timeout=2000' for at in range(3))}"
+def test_next_command_is_never_broken_across_lines() -> None:
+    options = " ".join(f"--set interface.{link}.knet_ping_timeout=2000" for link in range(3))
 
-    assert last([finding(long)], 40) == f"next: {long}\n"
-    assert last([finding("Wait for ten seconds. Look at it. On pve02: corosync -t")], 50) == (
-        "next: Look at it. On pve02: corosync -t\n"
+    assert last([finding(f"`pvefleet cluster.set-totem {options}`")], 40) == f"next: fab cluster.set-totem {options}\n"
+    assert last([finding("Read the log on {subject}: `journalctl -u corosync -n 50`")], 40) == (
+        "next: on pve02:\n      journalctl -u corosync -n 50\n"
     )
 
 
@@ -136,6 +138,6 @@ def test_a_report_begins_and_ends_with_them() -> None:
     present(status_report(world.facts()), out=out, width=80)
     lines = out.getvalue().splitlines()
 
-    assert lines[:2] == ["CRITICAL  lab: pve02 is down: no answer, and no peer sees it", ""]
+    assert lines[:2] == ["CRITICAL  lab: pve02 appears to be down", ""]
     assert lines[-2] == ""
     assert lines[-1].startswith("next: ")

@@ -7,6 +7,7 @@ import subprocess
 import sys
 import termios
 import time
+from contextlib import redirect_stdout
 from pathlib import Path
 
 import pytest
@@ -173,3 +174,10 @@ def test_a_text_that_fails_fails_nothing_else() -> None:
         present_aside("done")
 
         assert there.shows("note  done")
+
+
+def test_line_is_cleared_before_standard_output_is_written_to_the_same_terminal() -> None:
+    with standard_error() as there, redirect_stdout(outlet(sys.stderr, result=True)), live_line(text, Clock()):
+        assert there.shows("waiting, 0 s")
+        print("Cluster  lab", flush=True)
+        assert there.shows("Cluster  lab", "waiting, 0 s")

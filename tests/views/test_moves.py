@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 
-from pvefleet.cluster.run import GuestMove, RunReport, RunState, RunStep
+from pvefleet.cluster.run import GuestMove, RunState, RunStep, ShownRun
 from pvefleet.views.console import console
 from pvefleet.views.run import print_moves, print_run
 
@@ -26,11 +26,11 @@ def test_a_plan_is_read_at_a_glance() -> None:
 
     assert shown == (
         """\
-GUEST     FROM   TO     COPY AGE   LOST  STARTS
-101 db    pve02  pve03       11m   60 s  yes
-100 shop  pve02  pve03       12m  120 s  no
+GUEST     FROM   TO     REPLICA AGE  DATA LOSS  START
+101 db    pve02  pve03          11m       60 s  yes
+100 shop  pve02  pve03          12m      120 s  no
 100: it stays off
-102 ci stays: no node can take it
+102 ci stays on pve02: no node can take it
       pve01: it has no copy
 """
     )
@@ -49,14 +49,20 @@ def test_once_it_has_moved_it_is_still_said_that_the_loss_may_be_larger() -> Non
 def test_what_has_moved_has_no_age_any_more_and_long_names_give_way() -> None:
     shown = text(GuestMove(101, NAME, "a-long-node", "b-long-node", None, 60, True, "", ()))
 
-    assert "COPY AGE" not in shown
+    assert "REPLICA AGE" not in shown
     assert "60 s" in shown
     assert all(len(line) <= 80 for line in shown.splitlines())
+
+
+def test_method_is_shown_in_standard_terms() -> None:
+    assert text(GuestMove(105, "ct", "pve03", "pve01", None, 0, True, "", (), how="short stop, by HA")).endswith(
+        "  restart, by HA\n"
+    )
 
 
 def test_a_run_names_its_steps_once() -> None:
     out = io.StringIO()
     step = RunStep("take", "move 1 configuration", "done", "", "")
-    print_run(RunReport("1", "lab", "guest.failover", RunState.DONE, "root", "", (step,)), console(out, 80))
+    print_run(ShownRun("1", "lab", "guest.failover", RunState.DONE, "root", "", (step,)), console(out, 80))
 
     assert out.getvalue().count("move 1 configuration") == 1

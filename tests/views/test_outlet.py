@@ -28,7 +28,7 @@ from tests.support.told_run import UNDISTURBED, told_run
 pytestmark = pytest.mark.clocked
 
 ROOT = Path(__file__).resolve().parents[2]
-FULL = "error: the result could not be written: No space left on device"
+FULL = "error: cannot write the output: No space left on device"
 
 
 def leave(descriptor: int) -> None:
@@ -85,7 +85,7 @@ def test_whoever_reads_leaves_at_any_event(tmp_path: Path, monkeypatch: pytest.M
         ((), "<&- 2>&- >&-", 1, ""),
         ((), ">/dev/full", 1, FULL),
         (("json",), ">/dev/full", 1, FULL),
-        (("json",), ">&-", 1, "error: the result could not be written: Bad file descriptor"),
+        (("json",), ">&-", 1, "error: cannot write the output: Bad file descriptor"),
     ],
 )
 def test_a_full_disk_and_a_closed_descriptor(
@@ -99,7 +99,7 @@ def test_a_full_disk_and_a_closed_descriptor(
     assert "Traceback" not in err
     assert "Exception" not in err
     if said:
-        assert "hint: fab run.show 20261121-032104-0001 tells what became of it" in err
+        assert "hint: show the outcome of the run:\n        fab run.show 20261121-032104-0001" in err
 
 
 def test_a_state_folder_that_is_full_stops_no_run(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -114,7 +114,7 @@ def test_a_state_folder_that_is_full_stops_no_run(tmp_path: Path, capsys: pytest
     code, became, _ = told_run(tmp_path, as_json=False, before=fill)
 
     assert (code, became) == (0, UNDISTURBED)
-    assert "the journal on this machine is not complete" in capsys.readouterr().out
+    assert "the copy of the run journal on this workstation is incomplete" in capsys.readouterr().out
 
 
 def test_a_terminal_that_is_gone(tmp_path: Path) -> None:
@@ -143,16 +143,16 @@ def test_a_reader_that_stands_still_keeps_no_run_waiting(tmp_path: Path) -> None
         with os.fdopen(os.dup(reader), "rb") as told:
             said = told.read()[filled:].decode()
         assert run.wait(30) == 0
-    assert said.startswith(f"run {RUN} begun: roll guest 100 back to three\n")
+    assert said.startswith(f"run {RUN} started\n")
     assert said.endswith(": verify that VM 100 is running\n")
 
 
 def test_a_view_that_fails_is_no_reason_to_stop(capsys: pytest.CaptureFixture[str]) -> None:
     with progress(as_json=False) as tell:
-        tell(RunEvent("waiting", "r", "now", "a", "title", why=None, number=1, count=1))  # type: ignore[arg-type]
-        tell(RunEvent("waiting", "r", "now", "a", "title", why="it goes on", number=1, count=1))
+        tell(RunEvent("begun", "r", "now", count=None))  # type: ignore[arg-type]
+        tell(RunEvent("step", "r", "now", "a", "title", phase="done", number=1, count=1))
 
-    assert capsys.readouterr().err == "[1/1] waiting: it goes on\n"
+    assert capsys.readouterr().err == "[1/1] done: title\n"
 
 
 @pytest.mark.parametrize(("ignored", "code", "state"), [(False, 130, "paused"), (True, 0, "done")])

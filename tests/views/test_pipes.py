@@ -27,9 +27,9 @@ def read_by_nobody(*argv: str) -> tuple[int, str]:
 
 
 @pytest.mark.parametrize("tool", ["fab", "inv"])
-@pytest.mark.parametrize("asked", ["--list", "--help=cluster.status"])
-def test_lists_and_help_end_without_a_traceback(tool: str, asked: str) -> None:
-    assert read_by_nobody(str(Path(sys.executable).with_name(tool)), asked) == (141, "")
+@pytest.mark.parametrize(("asked", "code"), [("--list", 141), ("--help=cluster.status", 0)])
+def test_lists_and_help_end_without_a_traceback(tool: str, asked: str, code: int) -> None:
+    assert read_by_nobody(str(Path(sys.executable).with_name(tool)), asked) == (code, "")
 
 
 def test_another_pipe_that_closes_is_an_error_like_any() -> None:

@@ -1,10 +1,11 @@
-"""A running change on a terminal: one live line that says what is waited for, however long the step's title is."""
+"""The progress of a run: each step appears once, on a terminal and in a pipe."""
 
 from __future__ import annotations
 
 import io
 import re
 import sys
+import time
 
 import pytest
 
@@ -19,31 +20,86 @@ class Terminal(io.StringIO):
         return True
 
 
-def test_the_live_line_is_one_line_and_ends_with_what_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+def step(phase: str, why: str = "", *, check_only: bool = False) -> RunEvent:
+    return RunEvent("step", "r", "now", "a", "stop VM 101", phase, why, number=1, count=6, check_only=check_only)
+
+
+def waiting(title: str, why: str) -> RunEvent:
+    return RunEvent("waiting", "r", "now", "a", title, why=why, left=14400.0, number=1, count=6)
+
+
+def drawn(monkeypatch: pytest.MonkeyPatch, *events: RunEvent) -> list[str]:
+    """Return the lines that an 80-column terminal receives after the last event, without the spinner."""
     terminal = Terminal()
     monkeypatch.setattr(sys, "stderr", terminal)
     monkeypatch.setenv("COLUMNS", "80")
     monkeypatch.setenv("TERM", "xterm")
-
     with progress(as_json=False) as tell:
-        tell(RunEvent("begun", "r", "now", title="cluster.set-totem", count=6))
-        tell(RunEvent("waiting", "r", "now", "a", TITLE, why="HA is disarming", left=14400.0, number=1, count=6))
+        for event in (RunEvent("begun", "r", "now", count=6), *events[:-1]):
+            tell(event)
+        start = len(terminal.getvalue())
+        tell(events[-1])
+    plain = re.sub(r"\x1b\[[0-9;]*m", "", terminal.getvalue()[start:])
+    lines = re.split(r"[\r\n]+", re.sub(r"\x1b\[[0-9;?]*[a-zA-Z]", "\r", plain))
+    assert all(len(line) <= 80 for line in lines), lines
+    return [re.sub("^[\u2800-\u28ff]", "", line).strip() for line in lines if line.strip()]
 
-    plain = re.sub(r"\x1b\[[0-9;]*m", "", terminal.getvalue())
-    drawn = re.sub(r"\x1b\[[0-9;?]*[a-zA-Z]", "\r", plain)
-    lines = [line.strip() for line in re.split(r"[\r\n]+", drawn) if "disarm" in line]
-    assert lines
-    assert all(len(line) <= 80 and line.endswith(": HA is disarming (at most 4h more)") for line in lines), lines
+
+def test_short_step_and_its_state_share_a_line(monkeypatch: pytest.MonkeyPatch) -> None:
+    lines = drawn(monkeypatch, waiting("disarm HA", "HA is disarming"))
+
+    assert lines[-1] == "[1/6] disarm HA: HA is disarming (timeout in 4h)"
 
 
-def test_what_a_task_says_last_takes_one_line_however_long_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
-    said = io.StringIO()
-    monkeypatch.setattr(sys, "stderr", said)
+def test_long_title_is_shown_in_full_above_its_state(monkeypatch: pytest.MonkeyPatch) -> None:
+    lines = drawn(monkeypatch, waiting(TITLE, "HA is disarming"))
+
+    assert lines[-2:] == [f"[1/6] {TITLE}", "HA is disarming (timeout in 4h)"]
+
+
+def test_finished_step_leaves_the_spinner(monkeypatch: pytest.MonkeyPatch) -> None:
+    lines = drawn(monkeypatch, step("intent"), step("done"))
+
+    assert "[1/6] done: stop VM 101" in lines
+    assert lines[-1] == "checking the cluster"
+
+
+@pytest.mark.parametrize(
+    ("result", "line"),
+    [
+        (step("done", "after 2 s"), "[1/6] done: stop VM 101, after 2 s"),
+        (step("already"), "[1/6] already done: stop VM 101"),
+        (step("already", check_only=True), "[1/6] done: stop VM 101"),
+        (step("stuck", "the summary has this reason"), "[1/6] failed: stop VM 101"),
+    ],
+)
+def test_piped_output_has_one_line_for_a_short_step(
+    capsys: pytest.CaptureFixture[str], result: RunEvent, line: str
+) -> None:
+    with progress(as_json=False) as tell:
+        for event in (step("intent"), waiting("stop VM 101", "still running"), result):
+            tell(event)
+
+    assert capsys.readouterr().err == f"{line}\n"
+
+
+@pytest.mark.clocked
+def test_piped_output_has_one_start_line_for_a_long_step(monkeypatch: pytest.MonkeyPatch) -> None:
+    output = io.StringIO()
+    monkeypatch.setattr(sys, "stderr", output)
     monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setattr("pvefleet.views.progress.LONG_STEP", 0.05)
 
     with progress(as_json=False) as tell:
-        tell(RunEvent("waiting", "r", "now", "a", TITLE, why="VM 101: ssh root@pve02 " * 20, number=1, count=6))
+        tell(waiting("stop VM 101", "ssh root@pve02 " * 20))
+        deadline = time.monotonic() + 15
+        while not output.getvalue() and time.monotonic() < deadline:
+            time.sleep(0.01)
+        tell(waiting("stop VM 101", "something else"))
+        time.sleep(0.2)
+        tell(step("done"))
 
-    (line,) = said.getvalue().splitlines()
-    assert line.startswith("[1/6] waiting: VM 101: ssh")
-    assert len(line) <= 80
+    started, ended = output.getvalue().splitlines()
+    assert started.startswith("[1/6] running: stop VM 101: ssh root@pve02")
+    assert len(started) <= 80
+    assert ended == "[1/6] done: stop VM 101"

@@ -34,15 +34,17 @@ def test_they_give_way_in_their_order_and_are_named_where_they_are_left_out() ->
     assert rows(columns, 45, line).splitlines()[1] == f"{'a' * 10}  12345  {'b' * 15}…  {'c' * 7}…"
     assert (
         rows(columns, 40, line)
-        == f"NAME         SIZE  FROM\n{'a' * 10}  12345  {'c' * 12}\nnot shown: NOTE; --wide shows all\n"
+        == f"NAME         SIZE  FROM\n{'a' * 10}  12345  {'c' * 12}\nhidden columns: NOTE; --wide shows all\n"
     )
-    assert rows(columns, 20, line).startswith(f"NAME        FROM\n{'a' * 10}  {'c' * 7}…\nnot shown:")
+    assert rows(columns, 20, line).startswith(f"NAME        FROM\n{'a' * 10}  {'c' * 7}…\nhidden columns:")
 
 
 def test_what_is_left_out_leaves_its_room_to_the_most_important_that_went_before() -> None:
     columns = [NAMED, Column("ID", gives=2, drops=True), Column("ADDRESS", gives=1, drops=True)]
 
-    assert rows(columns, 24, ("a", "12", "10.77.0.1  10.78.0.1")).startswith("NAME  ID\na     12\nnot shown: ADDRESS;")
+    assert rows(columns, 24, ("a", "12", "10.77.0.1  10.78.0.1")).startswith(
+        "NAME  ID\na     12\nhidden columns: ADDRESS;"
+    )
 
 
 def test_what_never_gives_way_takes_several_lines() -> None:

@@ -6,13 +6,24 @@ import io
 import json
 import re
 import time
-from dataclasses import replace
+from dataclasses import fields, replace
 from pathlib import Path
 
 import jsonschema
 import pytest
 
-from pvefleet.cluster.run import PlannedStep, PlanReport, RunEvent, RunListReport, RunReport, RunRow, RunState, RunStep
+from pvefleet.cluster.run import (
+    PlannedStep,
+    PlanReport,
+    RunEvent,
+    RunListReport,
+    RunReport,
+    RunRow,
+    RunState,
+    RunStep,
+    ShownRun,
+    TakenRisk,
+)
 from pvefleet.findings.catalogue import kind_of
 from pvefleet.views.console import console
 from pvefleet.views.progress import Bar
@@ -67,7 +78,7 @@ def test_the_list_of_runs_is_a_list_and_what_else_there_is_to_say_stands_beside_
 
 def test_few_steps_are_shown_with_what_they_run_and_many_by_the_first_ones() -> None:
     assert plan(3).count("qm snapshot") == 3
-    assert "(at most 4h)" in plan(3)
+    assert "(timeout 4h)" in plan(3)
     many = plan(50)
     assert many.count("snapshot of VM") == 50
     assert many.count("qm snapshot") == 1
@@ -79,9 +90,9 @@ def test_what_several_nodes_run_is_said_once_and_long_steps_stay_below_their_num
     report = PlanReport("lab", "cluster.add-link", steps, (), (), (), "", summary="add link 1", next_command="fab x")
 
     assert shown(report, 60).splitlines() == [
-        "Plan for lab: add link 1, nothing speaks against it",
+        "Plan for lab: add link 1, all pre-checks passed",
         "   1. stage version 2 and its fallback on every node: add",
-        "      link 1  (at most 5 s)",
+        "      link 1  (timeout 5 s)",
         "      pve01, pve02, pve03: corosync -t",
         "      pve01: " + "x" * 30,
         "      " + "y" * 40,
@@ -98,22 +109,21 @@ def refused(*refusals: str) -> list[str]:
     steps = (PlannedStep("write/4", "write corosync.conf", (), 5.0, 0),)
     report = PlanReport("lab", "cluster.set-totem", steps, findings, (), refusals, "", summary="set token=5000")
     lines = shown(replace(report, next_command="fab cluster.status")).splitlines()
-    return [line for line in lines if line.startswith(("refused", "to take", "Nothing", "Plan", "next"))]
+    return [line for line in lines if line.startswith(("refused", "to accept", "Nothing", "Plan", "next"))]
 
 
-def test_a_refused_plan_says_so_first_and_ends_with_what_is_in_the_way_and_how_its_risks_are_taken() -> None:
+def test_refused_plan_names_what_blocks_it_once_and_how_to_accept_the_risk() -> None:
     risks = ("CHG-W-0001:pve01", "CHG-W-0001:pve02")
 
     assert refused(*risks) == [
-        "refused: set token=5000 (lab)",
-        "refused: pve01 is armed; so it is with pve02  [CHG-W-0001]",
-        "to take the risk: --accept CHG-W-0001=REASON",
+        "Plan for lab: set token=5000",
+        "refused: blocked by CHG-W-0001 (see above)",
+        "to accept the risk, add: --accept CHG-W-0001=REASON",
         "next: fab cluster.status",
     ]
     assert refused(*risks, "there is no such change") == [
-        "refused: set token=5000 (lab)",
-        "refused: pve01 is armed; so it is with pve02  [CHG-W-0001]",
-        "refused: there is no such change",
+        "Plan for lab: set token=5000",
+        "refused: blocked by CHG-W-0001 (see above); there is no such change",
         "next: fab cluster.status",
     ]
 
@@ -127,45 +137,91 @@ def test_a_step_that_cannot_begin_is_named_by_its_title() -> None:
 
 def test_writes_that_would_be_lost_are_given_up_one_by_one() -> None:
     assert refused("JOB-E-0005:100-0", "JOB-E-0005:101-0")[-2] == (
-        "to take the risk: --accept JOB-E-0005:100-0=REASON --accept JOB-E-0005:101-0=REASON"
+        "to accept the risk, add: --accept JOB-E-0005:100-0=REASON --accept JOB-E-0005:101-0=REASON"
     )
 
 
 def test_where_nothing_has_to_be_done_the_plan_says_why_and_what_comes_next() -> None:
     report = PlanReport("lab", "guest.salvage", (), (), (), (), "pve02", idle="pve02 has no writes of its own")
 
-    assert shown(report) == "Nothing has to be done on lab: pve02 has no writes of its own.\n"
+    assert shown(report) == "Nothing to do on lab: pve02 has no writes of its own.\n"
     assert shown(replace(report, next_command="fab guest.failback --to pve02")).splitlines()[1:] == [
         "next: fab guest.failback --to pve02"
     ]
 
 
-def test_a_run_ends_with_what_has_failed_what_is_not_put_back_and_what_to_do() -> None:
-    report = replace(
-        ran("done", "stuck", "waiting", state=RunState.STUCK),
-        left=("disarm HA",),
-        notes=("a backup is there",),
-        next=("take it back: fab run.undo r", "look at it: fab cluster.status"),
-        next_command="fab cluster.status",
-    )
+def in_full(report: RunReport) -> ShownRun:
+    return ShownRun(**{field.name: getattr(report, field.name) for field in fields(report)})
 
-    assert shown(report).splitlines() == [
+
+FAILED_RUN = replace(
+    ran("done", "stuck", "waiting", state=RunState.STUCK),
+    accepted=(TakenRisk("CHG-W-0001", "pve01", "planned"),),
+    left=("disarm HA",),
+    notes=("a backup is there",),
+    next=("undo the run: fab run.undo r", "check the cluster: fab cluster.status"),
+    next_command="fab cluster.status",
+    seconds=42,
+)
+
+
+def test_summary_has_the_outcome_and_what_is_left_but_no_steps() -> None:
+    assert shown(FAILED_RUN).splitlines() == [
         "failed midway: take snapshots (lab)",
-        "run r  snapshot.create",
-        "begun by me, now",
-        "   1. done       VM 0",
-        "   2. failed     VM 1",
-        "   3. not begun  VM 2",
+        "run r  snapshot.create, duration 42 s",
         "note: a backup is there",
         "failed: VM 1: it is locked",
-        "not put back yet: disarm HA",
-        "- take it back: fab run.undo r",
+        "not reverted yet: disarm HA",
+        "- undo the run: fab run.undo r",
         "next: fab cluster.status",
+    ]
+
+
+def test_run_show_adds_the_owner_the_steps_and_the_accepted_risks() -> None:
+    summary, lines = shown(FAILED_RUN).splitlines(), shown(in_full(FAILED_RUN)).splitlines()
+
+    assert lines == [
+        *summary[:2],
+        "started by me at now",
+        "   1. done         VM 0",
+        "   2. failed       VM 1",
+        "   3. not started  VM 2",
+        "accepted risk: CHG-W-0001 pve01: planned",
+        *summary[2:],
+    ]
+
+
+def test_check_that_passes_at_once_is_done_and_not_already_done() -> None:
+    steps = (
+        RunStep("start", "start VM 100", "already", "", ""),
+        RunStep("verify", "verify that VM 100 is running", "already", "", "", check_only=True),
+    )
+
+    assert shown(in_full(replace(ran(state=RunState.DONE), steps=steps))).splitlines()[3:5] == [
+        "   1. already done  start VM 100",
+        "   2. done          verify that VM 100 is running",
     ]
 
 
 def test_a_run_that_is_through_and_has_no_next_command_says_so() -> None:
     assert run("done", state=RunState.DONE).splitlines()[-1] == "Nothing is left to do."
+    assert run("done", state=RunState.UNDONE).splitlines()[-1] == "Nothing is left to do."
+
+
+def test_run_that_leaves_changes_behind_does_not_claim_that_nothing_is_left() -> None:
+    partly_undone = replace(ran("done", state=RunState.UNDONE), notes=("these steps cannot be undone: VM 0",))
+
+    assert "Nothing is left" not in run("done", "stuck", state=RunState.CLEANED)
+    assert "Nothing is left" not in shown(partly_undone)
+
+
+def test_impact_is_the_end_of_a_plan_of_any_length() -> None:
+    steps = tuple(PlannedStep(f"move/{vmid}", f"migrate VM {vmid}", (), 5.0, 0) for vmid in range(100, 200))
+    impact = ("100 VMs migrate live.", "CT 200 is restarted.")
+    report = PlanReport("lab", "node.drain", steps, (), (), (), "pve02", impact=impact)
+
+    assert shown(report).splitlines()[-2:] == ["Impact: 100 VMs migrate live.", "        CT 200 is restarted."]
+    assert shown(replace(report, next_command="fab x")).splitlines()[-2:] == ["confirmation text: pve02", "next: fab x"]
 
 
 def test_a_list_of_runs_shows_all_that_are_open_and_the_newest_of_the_others() -> None:
@@ -179,14 +235,14 @@ def test_a_list_of_runs_shows_all_that_are_open_and_the_newest_of_the_others() -
 
     shown = [line.split()[0] for line in out.getvalue().splitlines() if line.startswith("run-")]
     assert shown == [*(f"run-{at:02}" for at in range(15)), "run-30"]
-    assert "and 15 older runs that are over: --json shows all" in out.getvalue()
+    assert "and 15 older closed runs; --json shows all" in out.getvalue()
 
 
 def test_of_many_steps_those_that_went_well_are_counted() -> None:
     few, many = run("done", "refused"), run(*["done"] * 40, "refused", "stuck")
 
-    assert "VM 0" in few
-    assert many.splitlines()[3:] == [
+    assert "steps:" not in few
+    assert many.splitlines()[2:] == [
         "steps: 40 done, 1 refused, 1 failed",
         "refused: VM 40: it is locked",
         "failed: VM 41: it is locked",
@@ -215,9 +271,9 @@ def test_without_a_terminal_a_run_of_many_steps_tells_of_tenths_and_failures(fai
     bar(RunEvent("ended", "r", "now"))
 
     lines = out.getvalue().splitlines()
-    assert lines[0] == "run r begun: take snapshots, 100 steps"
+    assert lines[0] == "run r started (100 steps)"
     assert len(lines) == 11 + failing
-    assert ("refused: VM 42: locked" in lines) is failing
+    assert ("refused: VM 42" in lines) is failing
     assert lines[-1].startswith("100 of 100 steps")
 
 

@@ -7,6 +7,7 @@ import json
 import shlex
 import subprocess
 import sys
+import time
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -116,19 +117,23 @@ def test_progress_errors_notes_and_questions(monkeypatch: pytest.MonkeyPatch) ->
     said = io.StringIO()
     monkeypatch.setattr(sys, "stderr", said)
     monkeypatch.setattr(sys, "stdin", io.StringIO("y\n"))
+    monkeypatch.setattr("pvefleet.views.progress.LONG_STEP", 0.0)
 
     with progress(as_json=False) as tell:
         tell(RunEvent("begun", "r", "now", title=ODD, count=1))
         tell(RunEvent("step", "r", "now", "a", ODD, phase="done", why=ODD, number=1, count=1))
         tell(RunEvent("waiting", "r", "now", "a", ODD, why=ODD, number=1, count=1))
+        deadline = time.monotonic() + 15
+        while "running" not in said.getvalue() and time.monotonic() < deadline:
+            time.sleep(0.01)
     print_error(ODD, ODD)
     present_aside(ODD)
     assert ask_yes(ODD)
 
     assert said.getvalue() == (
-        f"run r begun: {PLAIN}\n"
+        "run r started\n"
         f"[1/1] done: {PLAIN}, {PLAIN}\n"
-        f"[1/1] waiting: {PLAIN}\n"
+        f"[1/1] running: {PLAIN}: {PLAIN}\n"
         f"error: {PLAIN}\n  hint: {PLAIN}\n"
         f"note  {PLAIN}\n"
         f"{PLAIN} [y/N] "
@@ -162,7 +167,7 @@ def test_a_name_is_one_word_of_the_command_to_paste(name: str) -> None:
 
     shown = one_line(name)
     fix, flag = (line for line in out.getvalue().splitlines() if "--accept" in line)
-    assert shlex.split(fix[fix.index("--accept") :])[:2] == ["--accept", f"FOV-W-0020:{shown}=why"]
+    assert shlex.split(fix[fix.index("--accept") :])[:2] == ["--accept", f"FOV-W-0020:{shown}=why."]
     assert shlex.split(flag[flag.index("--accept") :]) == ["--accept", f"FOV-W-0020:{shown}=REASON"]
 
 

@@ -1,4 +1,4 @@
-"""Who has answered and who is waited for, on one line however many they are."""
+"""Who has responded and who is waited for, on one line however many they are."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ def line(
 @pytest.mark.parametrize(
     ("asked", "answered", "awaited", "says"),
     [
-        (3, ["pve01", "pve03"], ["pve02"], "pve01, pve03 answered; waiting for pve02 (3 s)"),
+        (3, ["pve01", "pve03"], ["pve02"], "pve01, pve03 responded; waiting for pve02 (3 s)"),
         (2, [], PVE[:2], "waiting for pve01, pve02 (3 s)"),
-        (3, ["pve01"], [], "pve01 answered (3 s)"),
+        (3, ["pve01"], [], "pve01 responded (3 s)"),
         (0, [], [], ""),
-        (32, PVE[4:], PVE[:4], "28 of 32 answered; waiting for pve01, pve02 and 2 more (3 s)"),
-        (32, PVE[3:], PVE[:3], "29 of 32 answered; waiting for pve01, pve02, pve03 (3 s)"),
+        (32, PVE[4:], PVE[:4], "28 of 32 responded; waiting for pve01, pve02 and 2 more (3 s)"),
+        (32, PVE[3:], PVE[:3], "29 of 32 responded; waiting for pve01, pve02, pve03 (3 s)"),
         (32, [], PVE, "waiting for pve01, pve02 and 30 more (3 s)"),
     ],
 )
@@ -36,15 +36,15 @@ def test_few_are_told_by_name_and_many_by_number(
 
 
 def test_who_may_be_down_is_looked_for_once_all_others_have_answered() -> None:
-    assert line(2, ["pve01"], ["pve02"], sought=["pve03"]) == "pve01 answered; waiting for pve02 (3 s)"
-    assert line(2, PVE[:2], [], sought=["pve03"]) == ("pve01, pve02 answered; looking for signs of life of pve03 (3 s)")
+    assert line(2, ["pve01"], ["pve02"], sought=["pve03"]) == "pve01 responded; waiting for pve02 (3 s)"
+    assert line(2, PVE[:2], [], sought=["pve03"]) == ("pve01, pve02 responded; probing pve03 for signs of life (3 s)")
 
 
 def test_long_names_give_way_to_numbers_and_the_line_never_wraps() -> None:
     names = [f"hypervisor-{number}.rack-b.example" for number in range(4)]
 
-    assert line(4, names[:1], names[1:]) == "1 of 4 answered; waiting for 3 nodes (3 s)"
-    assert line(4, names[:1], names[1:], room=30) == "1 of 4 answered; waiting for 3"
+    assert line(4, names[:1], names[1:]) == "1 of 4 responded; waiting for 3 nodes (3 s)"
+    assert line(4, names[:1], names[1:], room=31) == "1 of 4 responded; waiting for 3"
 
 
 def test_the_time_is_told_from_the_first_second_on() -> None:
@@ -60,4 +60,4 @@ def test_a_busy_node_is_shown_with_its_extended_timeout() -> None:
         asked=3, answered=["pve01"], awaited=PVE[1:3], sought=[], busy=[("pve02", 42.5)], seconds=9.0, room=100
     )
 
-    assert shown == "pve01 answered; waiting for pve03; high load on pve02, waiting up to 43 s (9 s)"
+    assert shown == "pve01 responded; waiting for pve03; high load on pve02, waiting up to 43 s (9 s)"

@@ -16,16 +16,16 @@ def test_what_fits_is_shown_whole() -> None:
 
 
 def test_the_middle_gives_way_and_is_counted() -> None:
-    assert screen(6) == ["  OK  lab", "  ", "  row 0", "  row 1", "  ... 18 lines more", "  next: x"]
+    assert screen(6) == ["  OK  lab", "  ", "  row 0", "  row 1", "  ... 18 more lines", "  next: x"]
     assert screen(6, newest_last=True) == [
         "  OK  lab",
-        "  ... 18 lines more",
+        "  ... 18 more lines",
         "  row 17",
         "  row 18",
         "  row 19",
         "  next: x",
     ]
-    assert screen(2) == ["  OK  lab", "  ... 21 lines more", "  next: x"], "the two say it even where nothing else can"
+    assert screen(2) == ["  OK  lab", "  ... 21 more lines", "  next: x"], "the two say it even where nothing else can"
 
 
 def test_a_line_that_a_terminal_wraps_takes_as_many_rows() -> None:
@@ -35,7 +35,7 @@ def test_a_line_that_a_terminal_wraps_takes_as_many_rows() -> None:
 def test_changes_that_are_not_shown_are_counted() -> None:
     marks = [False] * 10 + [True] * 3 + [False] * 10
 
-    assert "  ... 18 lines more, 3 of them changed" in screen(6, marks)
+    assert "  ... 18 more lines, 3 of them changed" in screen(6, marks)
     assert screen(23, marks)[10] == "> row 8"
 
 

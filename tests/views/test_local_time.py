@@ -1,0 +1,70 @@
+"""People see times in their own zone. JSON, native output and commands keep UTC."""
+
+from __future__ import annotations
+
+import io
+import json
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+import pytest
+
+from pvefleet.cluster.run import RunState, ShownRun
+from pvefleet.views.local_time import local_time, with_local_times
+from pvefleet.views.untrusted_text import cleaned
+from tests.support.presented import present
+
+UTC, LOCAL = "2026-12-26T17:41:20Z", "2026-12-26 18:41:20 CET"
+
+
+@pytest.fixture(autouse=True)
+def _central_european_time() -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
+        time.tzset()
+        yield
+    time.tzset()
+
+
+def test_time_has_the_offset_and_abbreviation_of_its_own_date() -> None:
+    assert local_time(UTC) == LOCAL
+    assert local_time("2026-07-01T22:30:00Z") == "2026-07-02 00:30:00 CEST"
+    assert local_time(0, "%H:%M %Z") == "01:00 CET"
+
+
+@pytest.mark.parametrize("text", ["", "never", LOCAL, "2026-13-45T17:41:20Z"])
+def test_text_that_is_not_a_time_is_unchanged(text: str) -> None:
+    assert local_time(text) == with_local_times(text) == text
+
+
+@pytest.mark.parametrize("text", ["{}", "started {}.", "failed ({})", "from {0} to {0}, twice"])
+def test_timestamps_in_a_sentence_are_converted(text: str) -> None:
+    assert with_local_times(text.format(UTC)) == text.format(LOCAL)
+
+
+@pytest.mark.parametrize("text", ["pbs:backup/vm/100/{}", "fab cluster.logs --since {}", "--since={}", "{}.tar"])
+def test_timestamps_in_names_and_options_are_kept(text: str) -> None:
+    assert with_local_times(text.format(UTC)) == text.format(UTC)
+
+
+@dataclass(frozen=True)
+class Result:
+    message: str
+    stdout: str
+    commands: tuple[str, ...]
+
+
+def test_native_output_and_commands_are_kept() -> None:
+    assert cleaned(Result(UTC, UTC, (f"date {UTC}",))) == Result(LOCAL, UTC, (f"date {UTC}",))
+
+
+def test_table_has_local_time_and_json_has_utc() -> None:
+    report = ShownRun("r", "lab", "node.drain", RunState.DONE, "me", UTC, ())
+    table, document = io.StringIO(), io.StringIO()
+
+    present(report, out=table, width=80)
+    present(report, as_json=True, out=document)
+
+    assert f"started by me at {LOCAL}\n" in table.getvalue()
+    assert json.loads(document.getvalue())["started"] == UTC
