@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from pvefleet.cluster.run import PlanReport
+from pvefleet.core.confirmation import same_confirmation
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Lane
@@ -114,9 +115,12 @@ def typed_text(
 
     Spacing and letter case are ignored. *purpose* completes "Confirmation is required to ...".
     """
-    accepted = {_normalized(text) for text in (wanted, *alternatives)}
+
+    def matches(typed: str) -> bool:
+        return any(same_confirmation(typed, text) for text in (wanted, *alternatives))
+
     if confirm:
-        if _normalized(confirm) in accepted:
+        if matches(confirm):
             return wanted
         raise Refused(f"--confirm {confirm!r} does not match the confirmation text {wanted!r}; no changes were made")
     if not environment.interactive:
@@ -130,10 +134,6 @@ def typed_text(
         typed = ask_confirmation(wanted, purpose, attempts_left=_ATTEMPTS - attempt if attempt else None)
         if not typed:
             raise Refused("canceled at the prompt; no changes were made")
-        if _normalized(typed) in accepted:
+        if matches(typed):
             return wanted
     raise Refused(f"{typed!r} does not match the confirmation text {wanted!r}; no changes were made")
-
-
-def _normalized(text: str) -> str:
-    return "".join(text.split()).casefold()

@@ -214,12 +214,11 @@ def print_moves(guests: Sequence[GuestMove], console: Console) -> None:
         print_rows(columns, rows, console)
     for one in going:
         if one.why:
-            console.print(Text(f"{one.guest}: {one.why}", "hint"))
+            print_advice(f"{one.guest}: ", one.why, console)
     for one in guests:
         if not (one.target or one.how):
-            console.print(
-                Text.assemble((f"{one.guest} {one.name}".rstrip() + f" stays on {one.source}: ", "bad"), one.why)
-            )
+            stays = f"stays on {one.source}" if one.source else "is not moved"
+            console.print(Text.assemble((f"{one.guest} {one.name}".rstrip() + f" {stays}: ", "bad"), one.why))
             for other in one.rejected:
                 console.print(Text(f"      {other}", "unseen"))
 

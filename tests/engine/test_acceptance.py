@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
+from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding, Severity
-from pvefleet.engine.acceptance import Accept, weigh
+from pvefleet.engine.acceptance import Accept, require_fit, weigh
 
 RISK = Finding("RST-W-0001", Severity.WARNING, "pve02", "armed", acceptable=True)
 OTHER = Finding("RST-W-0001", Severity.WARNING, "pve03", "armed", acceptable=True)
@@ -50,6 +53,19 @@ def test_an_accept_of_something_that_is_not_there_is_an_error() -> None:
     accepts = [Accept("RST-W-0001", "pve09", "why not"), Accept("VER-W-0001", "lab", "old")]
 
     assert weigh([RISK, REMARK], accepts).useless == tuple(accepts)
+
+
+def test_guest_can_be_named_with_its_type() -> None:
+    guest = Finding("FOV-W-0020", Severity.WARNING, "100", "has unreplicated data", acceptable=True)
+
+    assert weigh([guest], [Accept("FOV-W-0020", "vm:100", "not needed")]).refusing == ()
+
+
+def test_accept_with_a_wrong_subject_lists_the_subjects_of_its_code() -> None:
+    with pytest.raises(UsageError) as caught:
+        require_fit(weigh([RISK, OTHER], [Accept("RST-W-0001", "pve09", "planned")]))
+
+    assert caught.value.hint == "the subjects of RST-W-0001 are: pve02, pve03"
 
 
 def test_a_code_can_stand_in_the_way_whatever_its_severity() -> None:

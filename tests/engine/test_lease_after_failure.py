@@ -26,11 +26,11 @@ class NoPremise:
     """The scripted procedure depends on no facts."""
 
 
-def run_steps(folder: Path, *names: str, final: tuple[str, ...] = ()) -> tuple[RunReport, bool]:
+def run_steps(folder: Path, *names: str, final: tuple[str, ...] = (), abort: bool = False) -> tuple[RunReport, bool]:
     """Run one lane of named steps, and return the report and whether a node still holds the lease.
 
     A step whose name contains ``fails`` never reaches its goal. The first word selects the kind of step.
-    The steps named *final* form a final lane.
+    The steps named *final* form a final lane. With *abort*, the stopped run is then aborted.
     """
     stage = Stage(folder, World(3), lambda *_: None)
 
@@ -80,6 +80,8 @@ def run_steps(folder: Path, *names: str, final: tuple[str, ...] = ()) -> tuple[R
 
     site = stage.process("first").site()
     report = runs.start(planning.plan(Scripted(), site.observe(Scripted.reads), ()), site, "20261121-032104-0001")
+    if abort:
+        report = runs.clean(copies.look(site).runs[0], Scripted(), site, 2, tuple(site.nodes.values()))
     return report, bool(copies.look(site).leases)
 
 
@@ -120,6 +122,14 @@ def test_follow_up_notes_are_printed_when_only_the_final_check_fails(tmp_path: P
 
     assert report.next == ("keep pve03 powered off", "acted: change, check-fails", "fab node.undrain pve01")
     assert report.next_command == "fab node.undrain pve01"
+
+
+def test_aborted_run_lists_the_changes_that_it_leaves_in_place(tmp_path: Path) -> None:
+    report, holds_lease = run_steps(tmp_path, "temporary", "change", "change-fails", "restore", abort=True)
+
+    assert (report.state, report.left, holds_lease) == (RunState.CLEANED, (), False)
+    assert report.next[:2] == ("completed and not reverted: change", "started and possibly incomplete: change-fails")
+    assert report.seconds is not None
 
 
 def test_open_run_prints_its_recovery_notes_and_no_follow_up_notes(tmp_path: Path) -> None:

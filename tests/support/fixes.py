@@ -12,9 +12,9 @@ from pvefleet.core.finding import Finding, fix_parts
 from tests.support.parsed import parse
 
 _PROGRAMS = frozenset(
-    "apt cat ceph chmod chronyc corosync corosync-cfgtool corosync-qnetd-tool cp df dmidecode dpkg grep ha-manager "  # noqa: SIM905 - a table
-    "hostnamectl ifreload ip journalctl ls lxc-stop mkdir mv nano nc pct ping ps pvecm pvenode pvesm pvesr qm rm scp "
-    "sleep ssh ssh-keygen systemctl uptime vzdump zfs zpool".split()
+    "apt cat ceph chmod chronyc corosync corosync-cfgtool corosync-qnetd-tool cp df dmidecode dpkg echo grep "  # noqa: SIM905 - a table
+    "ha-manager hostnamectl ifreload ip journalctl ls lxc-stop mkdir mv nano nc pct ping ps pvecm pvenode pvesm pvesr qm rm scp "
+    "sleep ssh ssh-copy-id ssh-keygen systemctl uptime vzdump zfs zpool".split()
 )
 _UNMARKED = re.compile(
     rf"`|\bfab (?=[-a-z])|\bpvefleet (?:-|[a-z]+\.[a-z])|\b[Oo]n [\w.-]+: (?:{'|'.join(_PROGRAMS)})\b"
@@ -25,7 +25,7 @@ _CAPITALS = re.compile(r"(?<![/\w])[A-Z]{2,}\b")
 _OWN = frozenset({"IP", "MAIL"})
 """What the operator alone knows: the address of a machine that is to be, and his own."""
 _TASK = re.compile(rf"\b(?:{'|'.join(ns.collections)})\.[a-z][a-z-]*")
-_FILES = frozenset({"hosts.toml"})
+_FILES = frozenset({"hosts.toml", "replication.cfg"})
 
 
 def last_command(finding: Finding) -> str:

@@ -12,6 +12,8 @@ from pvefleet.views.console import console, print_error
 from pvefleet.views.findings import print_findings
 from pvefleet.views.translation import translator
 
+SIX_LINKS = ", ".join(f"n{node}/link0" for node in range(6))
+
 
 def text(findings: list[Finding], width: int = 80) -> str:
     out = io.StringIO()
@@ -64,9 +66,9 @@ def test_four_that_say_different_things_are_shown_one_by_one() -> None:
 
 def test_more_of_a_kind_are_one_with_the_first_ones_names_and_words() -> None:
     assert text(different(8), 120).startswith(
-        """\
+        f"""\
 8 warnings
-WARNING   n0/link0, n1/link0, n2/link0, n3/link0, n4/link0, n5/link0 and 2 more: corosync link has high latency  [LNK-W-0003]
+WARNING   {SIX_LINKS} and 2 more: corosync link has high latency  [LNK-W-0003]
           link 0 of n0 is slow
           link 0 of n1 is very slow
           link 0 of n2 is very very slow
@@ -101,7 +103,7 @@ def test_another_language_tells_what_is_the_same_as_one_as_well() -> None:
 
     print_findings(alone, console(out, 80), well="", say=translator("fr"))
 
-    assert "pve01, pve03 : les horloges diffèrent  [PFL-W-0018]\n" in out.getvalue()
+    assert "pve01, pve03 : les horloges des nœuds diffèrent  [PFL-W-0018]\n" in out.getvalue()
     assert "the clock of pve01 is off" in out.getvalue()
     assert "the clock of pve03 is off" in out.getvalue()
 
@@ -110,7 +112,7 @@ def test_a_thousand_findings_of_a_kind_are_printed_in_a_few_lines() -> None:
     printed = text(different(1000), 120)
 
     assert printed.startswith(
-        "1000 warnings\nWARNING   n0/link0, n1/link0, n2/link0, n3/link0, n4/link0, n5/link0 and 994 more: corosync link has high latency  [LNK-W-0003]\n"
+        f"1000 warnings\nWARNING   {SIX_LINKS} and 994 more: corosync link has high latency  [LNK-W-0003]\n"
     )
     assert "and 992 more: --json shows all" in printed
 
