@@ -147,7 +147,7 @@ def test_that_its_job_fails_is_no_finding_of_its_own(world: ReplicationWorld) ->
     world.job("100-0", "pve02", synced=None, tried=60, fails=3, error="zfs error: dataset does not exist")
     report = report_of(world)
     assert codes(report) == [("REP-E-0026", "100")]
-    assert "100-0 fails: zfs error: dataset does not exist" in report.findings[0].evidence
+    assert "replication job 100-0 fails: zfs error: dataset does not exist" in report.findings[0].evidence
 
 
 def test_a_pool_that_is_not_there_may_only_have_to_be_imported(world: ReplicationWorld) -> None:

@@ -108,7 +108,7 @@ No problems found.
 def test_a_half_made_snapshot_is_marked_where_it_stands(monkeypatch: pytest.MonkeyPatch) -> None:
     world = GuestWorld(1)
     world.vm(100, "pve01", "parent: a\n" + snapshot("a", 60, more="snapstate: delete\n"))
-    assert "  a                     1m  half deleted\n" in text(
+    assert "  a                     1m  partly deleted\n" in text(
         snapshot_list(world.listing(), parse("@all")), monkeypatch
     )
 

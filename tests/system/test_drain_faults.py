@@ -78,7 +78,7 @@ def test_who_is_bound_to_the_node_keeps_everybody_there_until_it_may_be_shut_dow
             refused = operator.fab("node.drain", SPARE, *allowed, "--yes", PVEFLEET_STATE=str(tmp_path / "none"))
             assert refused.exit == REFUSED, refused.err
             assert "blocked by DRN-E-0001" in refused.err
-            assert f"cannot be migrated off {SPARE}" in refused.out
+            assert f"cannot be migrated off {SPARE}" in refused.err
         assert running(lab) == before
         assert "a.iso" in sh(lab, SPARE, "qm config 104")[1]
         assert ha.until(is_well).node(SPARE)["maintenance"] == "no"

@@ -40,7 +40,7 @@ def test_a_guest_whose_disks_are_gone_runs_on_from_its_copy(operator: Operator, 
 
     refused = fab("replication.delete", "101-0", "--confirm", "delete the copy of 101-0", exit_=3)
     assert "blocked by JOB-E-0012" in refused.err
-    assert "the data of guest 101" in refused.out
+    assert "the data of guest 101" in refused.err
     fab("replication.delete", "101-0", "--accept", "JOB-E-0012:101=no matter", "--plan", exit_=2)
 
     fab(*native, "--confirm", "run 101 from copies")
