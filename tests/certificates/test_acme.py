@@ -77,11 +77,11 @@ def test_one_that_counts_was_tried_before_or_is_accepted() -> None:
 @pytest.mark.parametrize(
     ("wanted", "why"),
     [
-        (order("other", pve01_example_com="cloudflare"), "has not got the account other"),
-        (order("staging", pve01_example_com="route53"), "has not got the plugin route53"),
-        (order("staging"), "nothing says what to order for pve01"),
-        (Register(account="staging", contact="a@example.com", directory=STAGING), "an account staging already"),
-        (AddPlugin(plugin="cloudflare", api="cf", data="cf.env"), "a plugin cloudflare already"),
+        (order("other", pve01_example_com="cloudflare"), "ACME account other does not exist"),
+        (order("staging", pve01_example_com="route53"), "ACME plugin route53 does not exist"),
+        (order("staging"), "for pve01: no ACME domain is configured"),
+        (Register(account="staging", contact="a@example.com", directory=STAGING), "ACME account staging already exists"),
+        (AddPlugin(plugin="cloudflare", api="cf", data="cf.env"), "ACME plugin cloudflare already exists"),
     ],
 )
 def test_what_cannot_succeed_is_refused(wanted: Any, why: str) -> None:
@@ -91,7 +91,7 @@ def test_what_cannot_succeed_is_refused(wanted: Any, why: str) -> None:
 def test_registering_says_that_the_terms_are_agreed_to() -> None:
     report = plan(Register(account="new", contact="a@example.com", directory=STAGING), world())
 
-    assert "agreeing to its terms of service" in report.steps[0].title
+    assert "accept the CA's terms of service" in report.steps[0].title
     assert report.steps[0].commands == (
         f"pve01: pvenode acme account register new a@example.com --directory {STAGING}",
     )

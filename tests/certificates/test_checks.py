@@ -70,4 +70,4 @@ def test_a_fingerprint_is_never_cut() -> None:
     present(report(World(3)), as_json=False, out=out, width=80)
 
     assert f"pve02  {':'.join(['AB'] * 32)}\n" in out.getvalue()
-    assert "pve02  pve-ssl.pem  yes           733  pve02.lab.test  the cluster\n" in out.getvalue()
+    assert "pve02  pve-ssl.pem  yes           733  pve02.lab.test  cluster CA\n" in out.getvalue()

@@ -27,11 +27,11 @@ def test_a_certificate_that_has_ended_is_not_set(tmp_path: Path) -> None:
     pem, fleet = str(write_self_signed(tmp_path / "pve01.pem")), fleet_of(World(2), "pve01")
 
     assert certificates.set_certificate(fleet, pem, pem).node == "pve01"
-    with pytest.raises(UsageError, match="has ended"):
+    with pytest.raises(UsageError, match="has expired"):
         certificates.set_certificate(replace(fleet, environment=NextWeek({}, False)), pem, pem)
 
 
 def test_a_new_authority_is_for_all_nodes() -> None:
     assert certificates.renew(fleet_of(World(2)), authority=True).authority
-    with pytest.raises(UsageError, match="--authority takes all nodes"):
+    with pytest.raises(UsageError, match="cannot use --authority with -H"):
         certificates.renew(fleet_of(World(2), "pve01"), authority=True)

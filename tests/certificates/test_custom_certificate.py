@@ -69,7 +69,7 @@ def test_a_key_of_another_certificate_changes_nothing(tmp_path: Path, pem: str) 
     report = run(stage.process("one"), meant(pem), other)
 
     assert report.state is RunState.REFUSED
-    assert "not the certificate's private key" in report.steps[0].why
+    assert "the private key does not match the certificate" in report.steps[0].why
     assert stage.served["pve02"] == stage.mark("pve02", NODE)
     assert kept(stage, other.splitlines()[1]) == []
 
@@ -82,7 +82,7 @@ def test_a_key_with_a_passphrase_changes_nothing(tmp_path: Path, pem: str) -> No
     report = run(stage.process("one"), meant(pem), key.private_bytes(serialization.Encoding.PEM, kind, locked).decode())
 
     assert report.state is RunState.REFUSED
-    assert "or it has a passphrase" in report.steps[0].why
+    assert "or is protected by a passphrase" in report.steps[0].why
     assert stage.served["pve02"] == stage.mark("pve02", NODE)
 
 
@@ -124,4 +124,4 @@ def test_without_one_there_is_nothing_to_delete(tmp_path: Path) -> None:
 
     report = planning.plan(OWN, site.observe(OWN.reads), ()).report
     assert (report.steps, report.refusals, report.exit_code) == ((), (), 0)
-    assert report.idle == "pve02 has no certificate but its own"
+    assert report.idle == "pve02 has no custom certificate"

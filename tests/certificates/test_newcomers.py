@@ -43,4 +43,4 @@ def test_one_that_is_named_is_told_why_not() -> None:
     report = change(fleet_of(world), RenewCertificates(("pve03",)), ChangeOptions(plan=True))
 
     assert isinstance(report, PlanReport)
-    assert report.refusals == ("pve03 is in no cluster yet: it gets its certificate when it joins",)
+    assert report.refusals == ("pve03 is not in the cluster yet; the node receives its certificate when it joins",)

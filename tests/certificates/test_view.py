@@ -29,16 +29,16 @@ def table(width: int) -> list[str]:
 def test_eighty_columns_have_subject_and_issuer() -> None:
     assert table(80) == [
         "NODE   FILE              SERVED  DAYS LEFT  SUBJECT              ISSUER",
-        "pve01  pve-ssl.pem       yes           733  pve01.lab.test       the cluster",
-        "pve02  pve-ssl.pem       yes           733  pve02.lab.test       the cluster",
+        "pve01  pve-ssl.pem       yes           733  pve01.lab.test       cluster CA",
+        "pve02  pve-ssl.pem       yes           733  pve02.lab.test       cluster CA",
         "pve02  pveproxy-ssl.pem  no            733  cluster.example.com  R11",
     ]
 
 
 def test_a_wider_terminal_has_the_other_names_as_well() -> None:
     heading, _, own, _ = table(120)
-    assert heading.endswith("ISSUER       ALSO FOR")
-    assert own.endswith("the cluster  pve02 10.77.0.2")
+    assert heading.endswith("ISSUER      ALT NAMES")
+    assert own.endswith("cluster CA  pve02 10.77.0.2")
 
 
 @pytest.mark.parametrize("width", [40, 60, 80, 100])

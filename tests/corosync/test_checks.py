@@ -263,7 +263,7 @@ def test_nothing_read_is_11_and_a_node_in_no_cluster_has_no_configuration() -> N
     world["pve01"].corosync = "absent"
     report = report_of(world)
     assert (report.settings, report.members, report.timers, report.times) == ((), (), (), None)
-    assert report.copies[0].note == "in no cluster"
+    assert report.copies[0].note == "not in a cluster"
 
 
 def test_a_file_that_is_not_understood_ends_with_13() -> None:

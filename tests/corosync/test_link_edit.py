@@ -119,12 +119,12 @@ def test_no_version_ever_stands_for_two_contents_on_the_way() -> None:
     [
         (lambda: add_link(conf(), 1, addresses(3, 79)), "link 1"),
         (lambda: add_link(conf(), 8, addresses(3, 79)), "link 8"),
-        (lambda: add_link(conf(), 2, addresses(2, 79)), "address for each"),
-        (lambda: add_link(conf(), 2, addresses(4, 79)), "address for each"),
-        (lambda: remove_link(conf(), 5), "no link 5"),
-        (lambda: remove_link(conf(links=1), 0), "last one"),
-        (lambda: change_link(conf(links=1), 0, addresses(3, 90)), "last one"),
-        (lambda: change_link(conf(), 4, addresses(3, 90)), "no link 4"),
+        (lambda: add_link(conf(), 2, addresses(2, 79)), "one address is required for each"),
+        (lambda: add_link(conf(), 2, addresses(4, 79)), "one address is required for each"),
+        (lambda: remove_link(conf(), 5), "link 5 does not exist"),
+        (lambda: remove_link(conf(links=1), 0), "is the only link"),
+        (lambda: change_link(conf(links=1), 0, addresses(3, 90)), "is the only link"),
+        (lambda: change_link(conf(), 4, addresses(3, 90)), "link 4 does not exist"),
     ],
 )
 def test_what_cannot_be_is_not_made(make: object, why: str) -> None:
@@ -135,7 +135,7 @@ def test_what_cannot_be_is_not_made(make: object, why: str) -> None:
 def test_the_version_follows_the_highest_that_was_seen_anywhere() -> None:
     assert next_version([3, 7, 5]) == 8
     old = conf()
-    with pytest.raises(ValueError, match="does not follow"):
+    with pytest.raises(ValueError, match="is not higher than"):
         edit("nothing", old, old)
 
 

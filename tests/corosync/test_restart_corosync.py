@@ -354,7 +354,7 @@ def test_a_node_whose_corosync_nobody_could_reach_afterwards_is_not_restarted(st
     stage.world["pve01"].overrides["corosync-shared"] = (0, "4096\n", "")
 
     (refusal,) = planned(stage.process("one")).report.refusals
-    assert refusal == "restart/pve01: /dev/shm of pve01 is full: nobody could reach corosync"
+    assert refusal == "restart/pve01: /dev/shm on pve01 is full, so pmxcfs and other local clients could not connect to corosync"
 
 
 def test_a_qdevice_that_voted_has_to_vote_again_before_the_next_node(tmp_path: Path) -> None:
@@ -380,7 +380,7 @@ def test_an_armed_watchdog_is_not_risked_on_a_single_link(tmp_path: Path) -> Non
 
     report = planned(stage.process("one"), (Accept("RST-W-0001", "", "a test"),)).report
 
-    assert report.refusals == ("restart/pve01: the watchdog of pve01 is armed, and there is only one link",)
+    assert report.refusals == ("restart/pve01: the HA watchdog on pve01 is armed, and the cluster has only one corosync link",)
 
 
 def test_two_nodes_need_the_risk_taken_and_no_watchdog_armed(tmp_path: Path) -> None:
@@ -393,7 +393,7 @@ def test_two_nodes_need_the_risk_taken_and_no_watchdog_armed(tmp_path: Path) -> 
     armed(stage.world["pve02"])
     both = (accept, Accept("RST-W-0001", "pve02", "a test"))
     assert (
-        "quorum would be lost, and the watchdog of pve02 is armed"
+        "quorum would be lost, and the HA watchdog on pve02 is armed"
         in planned(stage.process("one"), both).report.refusals[0]
     )
 

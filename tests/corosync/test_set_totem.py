@@ -94,7 +94,7 @@ def test_a_setting_that_waits_for_a_restart_offers_it(tmp_path: Path) -> None:
 
     report = runs.start(planned(process, SetTotem(("netmtu=1400",))), process.site(), RUN)
 
-    said = "netmtu=1400 takes effect once corosync is restarted, node by node"
+    said = "Restart corosync on one node at a time to apply netmtu=1400."
     assert report.next == (said, "fab cluster.restart-corosync")
     assert report.next_command == "fab cluster.restart-corosync"
 
@@ -189,7 +189,7 @@ def test_what_the_fallback_has_put_back_can_only_be_undone_and_the_operator_is_t
     stopped = take_up(stage.process("two"))
     assert stopped is not None
     assert stopped.state is RunState.STOPPED, stopped.steps
-    assert "the fallback has put the old configuration back, as version 5" in stopped.steps[0].why
+    assert "the automatic rollback restored the previous corosync.conf as version 5" in stopped.steps[0].why
 
     back = take_up(stage.process("three"), runs.undo, sweep="undone")
     assert back is not None
@@ -223,7 +223,7 @@ def test_what_one_corosync_would_refuse_is_never_written(tmp_path: Path) -> None
 
     assert report.state is RunState.STOPPED
     assert versions(stage) == {3}
-    assert "corosync on pve02 would refuse the new configuration: parse error" in report.steps[1].why
+    assert "corosync on pve02 would reject the new configuration: parse error" in report.steps[1].why
 
 
 def test_nothing_is_written_where_somebody_else_was_faster(tmp_path: Path) -> None:
@@ -347,7 +347,7 @@ def test_what_the_writing_script_refuses_by_itself_ends_at_once_and_can_be_taken
     assert report.state is RunState.STOPPED
     assert report.exit_code == 20
     write = next(step for step in report.steps if step.id == "write/4")
-    assert (write.phase, write.why.split(": ")[-1]) == ("refused", f"{stage.record} has changed")
+    assert (write.phase, write.why.split(": ")[-1]) == ("refused", f"{stage.record} has changed since the plan was made")
     assert token(stage) is None
 
     stage.record.write_text(before)

@@ -68,7 +68,7 @@ def test_link_timers_that_follow_late_are_taken_along_by_a_second_reload() -> No
 def test_a_much_shorter_token_is_not_outlasted_until_the_second_reload() -> None:
     made = plan("token=1000", "token_coefficient=0", totem="token: 10000")
     assert codes(made) == ["TOT-W-0007", "TOT-I-0009"]
-    assert "until the reload after this one" in made.findings[0].message
+    assert "until the second reload" in made.findings[0].message
 
 
 def test_a_version_above_all_that_were_seen_can_be_asked_for() -> None:
@@ -181,23 +181,23 @@ def test_a_broken_file_is_refused_until_the_change_repairs_it() -> None:
         ("tokn=5000", "tokn", "token"),
         ("consenus=1", "consenus", "consensus"),
         ("retransmits_before_loss_const=10", "retransmits", "token_retransmits_before_loss_const"),
-        ("knet_link_priority=10", "one link", "interface.0.knet_link_priority"),
+        ("knet_link_priority=10", "per-link setting", "interface.0.knet_link_priority"),
         ("interface.1.knet_prio=10", "interface.1.knet_prio", ""),
         ("interface.8.knet_pong_count=2", "0 to 7", ""),
         ("interface.x.knet_pong_count=2", "0 to 7", ""),
-        ("token", "key=value", ""),
-        ("=5", "key=value", ""),
+        ("token", "KEY=VALUE", ""),
+        ("=5", "KEY=VALUE", ""),
         ("token=5s", "whole number", ""),
         ("token=-1", "whole number", ""),
-        ("token=5000 # more", "'#'", "lines of their own"),
+        ("token=5000 # more", "'#'", "separate lines"),
         ("token=99", "from 100 to 60000 ms", ""),
         ("token=60001", "from 100 to 60000 ms", ""),
         ("max_messages=1000", "1 to 170", ""),
         ("link_mode=fast", "passive or active or rr", ""),
-        ("cluster_name=new", "keeps its name", ""),
-        ("config_version=9", "raises it by itself", ""),
-        ("transport=udpu", "knet alone", ""),
-        ("crypto_cipher=aes256", "since corosync 3.1 a reload changes it", ""),
+        ("cluster_name=new", "cannot be renamed", ""),
+        ("config_version=9", "increased automatically", ""),
+        ("transport=udpu", "only the knet transport", ""),
+        ("crypto_cipher=aes256", "since corosync 3.1, a reload applies", ""),
         ("interface.0.linknumber=2", "add-link", ""),
         ("interface.0.bindnetaddr=10.0.0.0", "change-link", ""),
     ],
@@ -210,7 +210,7 @@ def test_what_cannot_be_set_is_said_before_anything_connects(text: str, said: st
 
 
 def test_a_key_named_twice_and_no_key_at_all_are_errors() -> None:
-    with pytest.raises(UsageError, match="twice"):
+    with pytest.raises(UsageError, match="given more than once"):
         parse_settings(["token=1000", "token=2000"])
     with pytest.raises(UsageError, match="nothing"):
         parse_settings([])

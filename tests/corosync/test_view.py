@@ -117,13 +117,13 @@ def test_a_healthy_cluster_says_so() -> None:
     shown = text(CorosyncWorld(3), 80)
     assert "DIFFERS" not in shown
     assert "…" not in shown
-    assert shown.endswith("Nothing wrong was found.\n")
+    assert shown.endswith("No problems found.\n")
 
 
 def test_a_node_in_no_cluster() -> None:
     world = CorosyncWorld(1)
     world["pve01"].corosync = "absent"
-    assert "in no cluster" in text(world, 80)
+    assert "not in a cluster" in text(world, 80)
 
 
 @pytest.mark.parametrize("dead", [(), ("pve02",), ("pve01", "pve02", "pve03")])

@@ -155,7 +155,7 @@ def test_a_newcomer_that_dies_on_its_way_is_taken_out_again(tmp_path: Path, coun
     assert members(stage) == ["pve01", "pve02"][:count]
     assert whole(stage)
     assert f"AAAAuser{count + 1} " not in stage.keys.read_text()
-    assert undone.next == (f"if a node has got files of the cluster and is not in it: fab -H {node} cluster.reset",)
+    assert undone.next == (f"If a node received cluster configuration but is not a member, reset that node: fab -H {node} cluster.reset",)
 
 
 @pytest.mark.parametrize(

@@ -172,7 +172,7 @@ def test_a_root_without_a_key_refuses_it(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", 2, "pve03")
     stage.world["pve03"].overrides["ssh-keys"] = (0, "host ssh-ed25519 AAAAhost3 root@pve03\n", "")
 
-    assert planned(stage.process("one"), "pve03").report.refusals == ("root of pve03 has no key of its own",)
+    assert planned(stage.process("one"), "pve03").report.refusals == ("root on pve03 has no SSH key",)
 
 
 def test_votes_that_would_cost_the_cluster_its_quorum_refuse_it(tmp_path: Path) -> None:
@@ -241,7 +241,7 @@ def test_over_the_api_a_member_is_asked_that_the_newcomer_reaches(
     plan = planning.plan(replace(procedure, pairs=pairs), facts, ())
 
     assert (plan.premise.through if plan.premise else "") == asked
-    refusal = "pve03 cannot reach the API of pve01, TCP port 8006: --transport ssh needs none"
+    refusal = "pve03 cannot reach the API of pve01 on TCP port 8006"
     assert plan.report.refusals == (() if asked else (refusal,))
 
 

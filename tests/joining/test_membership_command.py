@@ -40,7 +40,7 @@ def test_where_everybody_says_that_there_is_none_it_is_to_be_begun() -> None:
     world.newcomer("pve01")
     world.newcomer("pve02")
 
-    with pytest.raises(Refused, match="there is no cluster lab yet") as refused:
+    with pytest.raises(Refused, match="cluster lab does not exist yet") as refused:
         join(fleet_of(world, "pve02"))
 
     assert "fab -H pve02 cluster.create lab" in refused.value.hint

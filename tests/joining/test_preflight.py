@@ -302,13 +302,13 @@ OWN = "dir: local\n\tpath /var/lib/vz\n\tcontent iso,vztmpl\n\nzfspool: data\n\t
         ("iso,vztmpl", "vztmpl,iso", []),
         ("pool tank/data", "nodes pve09\n\tpool tank/data\n\tshared 0", []),
         ("zfspool: data", "zfspool: fast", ["storage data (zfspool)"]),
-        ("zfspool: data\n\tpool", "dir: data\n\tpath", ["storage data (zfspool): the cluster's is of type dir"]),
-        ("tank/data", "rpool/data", ["storage data (zfspool): the cluster's has another pool"]),
-        ("iso,vztmpl", "iso\n\tdisable", ["storage local (dir): the cluster's has another content, disable"]),
+        ("zfspool: data\n\tpool", "dir: data\n\tpath", ["storage data (zfspool): the cluster defines this storage with type dir"]),
+        ("tank/data", "rpool/data", ["storage data (zfspool): the cluster's definition differs in pool"]),
+        ("iso,vztmpl", "iso\n\tdisable", ["storage local (dir): the cluster's definition differs in content, disable"]),
         (
             "tank/data",
             "tank/data\n\tnodes pve01,pve02",
-            ["storage data (zfspool): the cluster has it on pve01, pve02 only"],
+            ["storage data (zfspool): the cluster restricts this storage to pve01, pve02"],
         ),
     ],
 )

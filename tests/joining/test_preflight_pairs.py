@@ -94,7 +94,7 @@ def test_each_fault_is_one_finding(spoil: Spoil, found: Sequence[tuple[str, str]
 def test_it_is_told_how_many_pings_came_back() -> None:
     made, pairs = looked(Network(lossy={(NEW, "pve02", 0)}))
     (found,) = [one for one in findings(made.facts(Section.PREFLIGHT), pairs, [NEW]) if one.code == "PFL-W-0041"]
-    assert found.evidence == (f"{NEW} to pve02: 2 of 7 pings without a reply",)
+    assert found.evidence == (f"{NEW} to pve02: 2 of 7 pings lost",)
 
 
 def test_a_link_that_carries_nothing_is_not_called_slow_as_well() -> None:

@@ -30,9 +30,9 @@ def text(count: int, network: Network, width: int = 80) -> str:
 
 def test_four_nodes_fit_a_terminal_with_every_round_trip() -> None:
     shown = text(4, Network(lost={("pve04", "pve01", 1)}, closed={("pve03", 8006)}))
-    table = shown[shown.index("REACHES") :].splitlines()
+    table = shown[shown.index("FROM/TO") :].splitlines()
     assert table[:5] == [
-        "REACHES  pve01    pve02    pve03     pve04",
+        "FROM/TO  pve01    pve02    pve03     pve04",
         "pve01    -        0.2 0.2  0.2 0.2*  0.2 0.2",
         "pve02    0.2 0.2  -        0.2 0.2*  0.2 0.2",
         "pve03    0.2 0.2  0.2 0.2  -         0.2 0.2",
@@ -53,4 +53,4 @@ def test_no_line_is_wider_than_the_terminal(count: int) -> None:
 
 
 def test_thirty_two_nodes_are_summed_up() -> None:
-    assert "PAIRS  992 of 992 directions all well" in text(32, Network())
+    assert "CONNECTIVITY  992 of 992 node-to-node paths OK" in text(32, Network())

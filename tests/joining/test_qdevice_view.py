@@ -33,7 +33,7 @@ def printed(row: QdeviceRow | None, nodes: tuple[QdeviceNodeRow, ...], server: Q
 
 def test_the_device_its_server_and_a_line_per_node() -> None:
     assert printed(ROW, NODES, QnetdRow("witness", True, ("lab", "other")))[2:-2] == [
-        "QDevice  in part (192.0.2.9:5403, ffsplit; 1 of 1 vote cast), pve02: Connecting",
+        "QDevice  partly connected (192.0.2.9:5403, ffsplit; 1 of 1 vote cast), pve02: Connecting",
         "Server   witness: serves lab, other",
         "Read     2 of 2 nodes, 2026-11-21T03:21:04Z",
         "",
@@ -44,4 +44,4 @@ def test_the_device_its_server_and_a_line_per_node() -> None:
 
 
 def test_without_a_device_it_says_how_to_get_one() -> None:
-    assert "QDevice  none: fab cluster.qdevice-setup IP" in printed(None, (), None)
+    assert "QDevice  none; to add one: fab cluster.qdevice-setup IP" in printed(None, (), None)

@@ -190,7 +190,7 @@ def test_of_a_dead_nodes_guests_it_is_said_which_ones_ha_moves() -> None:
 
     (found,) = [one for one in judged(world, dead=True) if one.code == "REM-W-0010"]
 
-    assert found.evidence == ("HA moves: 100", "left to you: 101, 104, 204")
+    assert found.evidence == ("guests that HA recovers: 100", "guests that need manual recovery: 101, 104, 204")
 
 
 def test_a_dead_nodes_part_of_ceph_comes_with_the_commands_that_take_it_out() -> None:

@@ -35,10 +35,10 @@ def test_one_whose_directory_is_still_there_is_cleaned_up() -> None:
 
 def test_any_other_name_is_no_node() -> None:
     world = World(3)
-    with pytest.raises(UsageError, match="and nothing is left of one") as refused:
+    with pytest.raises(UsageError, match="and has no directory in /etc/pve/nodes") as refused:
         remove(asked(world, "pve4"), dead=False, off=())
     assert refused.value.hint == "known: pve01, pve02, pve03"
-    with pytest.raises(UsageError, match="and nothing is left of one") as refused:
+    with pytest.raises(UsageError, match="and has no directory in /etc/pve/nodes") as refused:
         remove(asked(world, "pve3"), dead=False, off=())
     assert refused.value.hint == "did you mean pve03?"
 
@@ -51,5 +51,5 @@ def test_any_other_name_is_no_node() -> None:
 def test_a_member_has_to_be_in_hosts_toml() -> None:
     world = World(3)
     world.listed.remove("pve03")
-    with pytest.raises(UsageError, match="pve03 is in the cluster, and not in"):
+    with pytest.raises(UsageError, match="pve03 is in the cluster, but not in"):
         remove(asked(world, "pve03"), dead=True, off=())

@@ -93,9 +93,9 @@ def test_the_plan_says_what_the_votes_come_to(tmp_path: Path) -> None:
     rescue = planned(staged(tmp_path / "dead", 3, dead=("pve02", "pve03")).process("one"), RESCUE).report.steps
 
     assert [step.title for step in (*alive, *rescue) if step.id.startswith("delnode")] == [
-        "take pve04 out of the nodelist: then 3 votes instead of 4, 2 needed",
-        "take pve02 out of the nodelist: then 2 votes instead of 3, 2 needed",
-        "take pve03 out of the nodelist: then 1 vote instead of 2, 1 needed",
+        "remove pve04 from the corosync nodelist (new total: 3 votes instead of 4, quorum: 2)",
+        "remove pve02 from the corosync nodelist (new total: 2 votes instead of 3, quorum: 2)",
+        "remove pve03 from the corosync nodelist (new total: 1 vote instead of 2, quorum: 1)",
     ]
 
 
@@ -158,10 +158,10 @@ def test_while_somebody_else_is_away_the_qdevice_is_left_for_later(tmp_path: Pat
     plan = planning.plan(procedure, process.site().observe(procedure.reads), accepts)
     report = runs.start(plan, process.site(), RUN)
 
-    assert "the QDevice at 192.0.2.100 has to go once pve05 is back" in [one.message for one in plan.report.findings]
+    assert "the QDevice on 192.0.2.100 must be removed after pve05 is back online" in [one.message for one in plan.report.findings]
     assert report.state is RunState.DONE, report.steps
     assert [step.id for step in report.steps] == ["delnode/pve06", "tidy"]
-    assert "once pve05 is back: fab cluster.qdevice-remove" in report.next[-2]
+    assert "Bring pve05 back online, then remove the QDevice: fab cluster.qdevice-remove" in report.next[-2]
 
 
 @pytest.mark.parametrize(("count", "ends"), [(4, "tidy"), (3, "qdevice/setup")])
@@ -225,7 +225,7 @@ def test_taking_it_back_halfway_says_that_the_node_stays_out_and_how_it_returns(
     report = take_up(stage.process("two"), RemoveNode, runs.undo, sweep="undone")
 
     assert report is not None
-    assert "cannot be taken back: shut pve04 down, and see that it is off; take pve04 out of" in report.notes[-1]
+    assert "cannot be taken back: shut down pve04 and verify that it is powered off; remove pve04 from" in report.notes[-1]
     assert ["cluster.join" in line for line in report.next] == [True]
 
 

@@ -58,7 +58,7 @@ def separates(stage: Stage, name: str, argv: list[str]) -> None:
     if argv[0] != "systemd-run":
         return
     node = stage.world[name]
-    node.overrides["detached-tasks"] = (0, "task reset\nunit active\nsaid the services end\n", "")
+    node.overrides["detached-tasks"] = (0, "task reset\nunit active\nsaid stopping the cluster services\n", "")
 
     def ends() -> None:
         code = 1 if stage.fails else 0
@@ -140,7 +140,7 @@ def test_a_script_that_fails_is_quoted_at_once(tmp_path: Path) -> None:
     report = start(stage.process("one"))
 
     assert report.state is RunState.STUCK
-    assert report.steps[0].why.startswith(f"{NODE}: no such name (exit 1)")
+    assert report.steps[0].why.startswith(f"{NODE}: no such name (exit status 1)")
 
 
 @pytest.mark.sweep
@@ -170,7 +170,7 @@ def is_armed(stage: ResetStage) -> None:
 
 
 def is_at_it(stage: ResetStage) -> None:
-    stage.world[NODE].overrides["detached-tasks"] = (0, "task reset\nunit active\nsaid the services end\n", "")
+    stage.world[NODE].overrides["detached-tasks"] = (0, "task reset\nunit active\nsaid stopping the cluster services\n", "")
 
 
 GATES: dict[str, Callable[[ResetStage], None]] = {

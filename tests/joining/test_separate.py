@@ -118,7 +118,7 @@ def machine(tmp_path: Path) -> Machine:
 def test_the_clusters_part_goes_and_the_nodes_own_stays(machine: Machine) -> None:
     done = machine.separate("backup")
 
-    assert (done.returncode, done.stdout.splitlines()[-1]) == (0, "the node is on its own"), done
+    assert (done.returncode, done.stdout.splitlines()[-1]) == (0, "the node is now standalone"), done
     assert tuple(machine.files()) == STAY
     assert (machine.state / "pve-cluster").exists()
     assert not (machine.state / "corosync").exists()
@@ -154,7 +154,7 @@ def test_where_it_fails_pmxcfs_runs_again_and_nothing_is_lost(machine: Machine) 
 
     done = machine.separate()
 
-    assert (done.returncode, done.stdout.splitlines()[-1]) == (1, "pmxcfs does not start in local mode")
+    assert (done.returncode, done.stdout.splitlines()[-1]) == (1, "cannot start pmxcfs in local mode")
     assert (machine.state / "pve-cluster").exists()
     assert machine.files() == sorted(FILES)
 
@@ -181,7 +181,7 @@ def test_a_configuration_that_the_plan_has_not_proven_elsewhere_stops_it_before_
     done = machine.separate(elsewhere=())
 
     assert done.returncode == REFUSED, done
-    assert done.stdout.endswith("/etc/pve/nodes/pve01/qemu-server/100.conf: nothing was removed\n")
+    assert done.stdout.endswith("/etc/pve/nodes/pve01/qemu-server/100.conf was not found on any other node; nothing was removed\n")
     assert machine.files() == sorted(FILES)
     assert not (machine.state / "asked").exists()
 

@@ -98,7 +98,7 @@ def test_what_is_changed_on_the_node_is_told() -> None:
 
     (found,) = separation_findings(world.facts(*SECTIONS), NODE)
 
-    assert found.evidence == ("/etc/pve/replication.cfg goes", "storage backup is disabled")
+    assert found.evidence == ("/etc/pve/replication.cfg will be deleted", "storage backup will be disabled")
 
 
 def test_the_last_node_of_a_cluster_may_leave_it_with_its_guests_running() -> None:

@@ -113,7 +113,7 @@ def test_where_we_cannot_log_in_ourselves_that_is_the_reason(tmp_path: Path) -> 
     report = trusted(Site(accepted={"pve02"}, ours=False), tmp_path)
 
     assert states(report) == {SERVER: "added", "pve01": "unreachable", "pve02": "known"}
-    assert "we could not log in to the server ourselves" in report.nodes[1].note
+    assert "could not log in to the QNetd server" in report.nodes[1].note
     assert report.exit_code is ExitCode.STOPPED_MIDWAY
 
 
@@ -126,5 +126,5 @@ def test_a_node_that_is_away_keeps_no_other_from_it(tmp_path: Path) -> None:
 
 
 def test_a_name_is_no_address(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="no IP address"):
+    with pytest.raises(UsageError, match="not a valid IP address"):
         trusted(Site(), tmp_path, address="qnetd.example")
