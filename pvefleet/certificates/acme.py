@@ -182,7 +182,7 @@ class AddPlugin(Procedure[AcmeNode]):
         """Return who adds it; refuse a name that is taken."""
         place = _place(facts)
         if acme.has_plugin(facts, node=place.node, plugin=self.plugin).met:
-            hint = f"list the plugins: {PROGRAM} cluster.acme-status"
+            hint = f"{PROGRAM} cluster.acme-status"
             raise Refused(f"ACME plugin {self.plugin} already exists", hint=hint)
         return place
 
@@ -270,8 +270,8 @@ class Order(Procedure[Before]):
         if found is None:
             raise Refused(f"the ACME settings of {self.node} could not be read")
         if not self.domains and not found.domains:
-            why = f"cannot order a certificate for {self.node}: no ACME domain is configured"
-            raise Refused(why, hint="pass --domain NAME or --domain NAME=PLUGIN")
+            why = f"no ACME domain is configured for {self.node}; pass --domain NAME or --domain NAME=PLUGIN"
+            raise Refused(why, hint=f"{PROGRAM} --help cluster.acme-order")
         return Before(dict(found.settings), custom_certificate.fingerprint_now(facts, self.node))
 
     def lanes(self, premise: Before) -> Iterator[Lane]:

@@ -175,11 +175,9 @@ class RestartCorosync(Procedure[Premise]):
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         """Return where /etc/pve is read-only meanwhile, and which nodes could self-fence."""
         where = "on both nodes during each restart" if two_alone(facts) else "on each node during its restart"
-        lines = [f"Guests keep running. /etc/pve is read-only {where}."]
+        lines = [f"guests keep running; /etc/pve is read-only {where}"]
         if premise.armed:
-            lines.append(
-                f"Worst case: a failed restart fences the node and stops its guests ({listed(premise.armed)})."
-            )
+            lines.append(f"worst case: a failed restart fences the node and stops its guests ({listed(premise.armed)})")
         return tuple(lines)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:

@@ -74,7 +74,7 @@ def _members(report: CorosyncReport) -> _Table:
 
 def _copies(report: CorosyncReport) -> _Table:
     columns = [
-        Column("CONFIG VERSION"),
+        Column("VERSIONS"),
         Column("/etc/pve", right=True),
         Column("/etc/corosync", right=True),
         Column("MATCH"),

@@ -170,10 +170,7 @@ class Join(Procedure[Premise]):
         seed = self._seed(there, unreached)
         if seed.name in unreached:
             who = ", ".join(unreached[seed.name])
-            raise Refused(
-                f"{who} cannot reach the API of {seed.name} on TCP port 8006",
-                hint="join over SSH instead: --transport ssh",
-            )
+            raise Refused(f"{who} cannot reach the API of {seed.name} on TCP port 8006; use --transport ssh instead")
         known = seed.preflight
         if known is None or known.keys.value is None or known.fingerprint.value is None:
             raise Refused(f"the SSH keys or the certificate fingerprint of {seed.name} could not be read")
@@ -198,7 +195,7 @@ class Join(Procedure[Premise]):
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Return the nodes that lose their own /etc/pve."""
         names = [newcomer.candidate.name for newcomer in premise.newcomers if not newcomer.inside]
-        return (f"/etc/pve on {listed(names)} is replaced with the cluster's configuration.",) if names else ()
+        return (f"/etc/pve on {listed(names)} is replaced with the cluster's configuration",) if names else ()
 
     def _device_in_the_way(self, device: ConfQdevice | None, newcomers: Sequence[Newcomer], nodes: int) -> str:
         """Return where a QDevice is that is to be redone; finishing who is listed changes no number of *nodes*."""
@@ -359,7 +356,7 @@ def _newcomer(candidate: Candidate, node: NodeFacts, place: Standing) -> Newcome
     if keys is None or not keys.user:
         raise Refused(
             f"root on {node.name} has no SSH key",
-            hint=f"generate the key: {PROGRAM} -H {node.name} cluster.exec -- pvecm updatecerts",
+            hint=f"{PROGRAM} -H {node.name} cluster.exec -- pvecm updatecerts",
         )
     inside = place in (Standing.MEMBER, Standing.AWAY)
     return Newcomer(candidate, node.pve_name, keys.user, inside or place is Standing.HALF_JOINED, inside)

@@ -58,7 +58,8 @@ def preflight_report(
 def _failures(facts: ClusterFacts, suite: Sequence[SuiteTest]) -> Iterator[Finding]:
     for test in suite:
         if test.outcome is SuiteOutcome.FAILED:
-            message = f"acceptance test failed: {test.name}"
+            where = test.node or f"cluster {facts.cluster}"
+            message = f"acceptance test {test.name!r} failed on {where}"
             yield ACCEPTANCE_TEST_FAILS.finding(test.node or f"@{facts.cluster}", message, [test.why])
 
 

@@ -92,8 +92,8 @@ class _QdeviceChange(Procedure[Premise]):
         nodes, timers = qnetd.names(facts), cluster_timers(facts)
         if not nodes or timers is None:
             raise Refused(
-                f"no node of {facts.cluster} is a cluster member",
-                hint=f"create the cluster first: {PROGRAM} -H NODE cluster.create {facts.cluster}",
+                f"no node of {facts.cluster} is a cluster member; create the cluster first",
+                hint=f"{PROGRAM} -H NODE cluster.create {facts.cluster}",
             )
         return Premise(
             nodes=nodes,

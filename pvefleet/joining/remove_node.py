@@ -25,7 +25,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import READ_WHOLE
 from pvefleet.core.words import listed
 from pvefleet.drain.checks import left_by_ha
-from pvefleet.drain.emptying import READS, Emptied, emptied, emptying_findings
+from pvefleet.drain.emptying import READS, Emptied, drain_impact, emptied, emptying_findings
 from pvefleet.drain.going_down import power_off
 from pvefleet.drain.guest_verdicts import guest_verdicts
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
@@ -38,7 +38,6 @@ from pvefleet.guests import guest_state, last_copy
 from pvefleet.joining import removal_findings
 from pvefleet.joining.delnode import Leaving, delnode_step
 from pvefleet.joining.leaving_guests import EVERYBODY, Jobs, emptying, end_maintenance, jobs_back
-from pvefleet.joining.removal_impact import drain_impact, stranded_impact
 from pvefleet.joining.restore_qdevice import able, drop_qdevice_step, restore_qdevice_step
 from pvefleet.replication.replication_steps import COPY_READS
 
@@ -235,12 +234,12 @@ class RemoveNode(Procedure[Premise]):
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         """Return what happens to the nodes and to their guests."""
-        action = "Powered off and permanently removed" if premise.runs else "Permanently removed"
-        if self._empties(facts):
-            guests = drain_impact(guest_verdicts(facts, self.nodes[0], EVERYBODY))
-        else:
-            guests = stranded_impact(facts, self.nodes)
-        return (f"{action} from the cluster: {listed(self.nodes)}", *guests)
+        action = "powered off and permanently removed" if premise.runs else "permanently removed"
+        nodes = f"{action} from the cluster: {listed(self.nodes)}"
+        if premise.emptied:
+            return (nodes, *drain_impact((premise.emptied,), until="started manually"))
+        left = sorted(vmid for leaving in premise.leaving for vmid, _ in removal.guests_of(facts, leaving.pve_name))
+        return (nodes, f"guests that stay down until they are recovered: {listed(left)}") if left else (nodes,)
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return where its guests go."""

@@ -114,12 +114,12 @@ class ResetNode(Procedure[Premise]):
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         """Return what is deleted from the node, and which storages it stops using."""
-        lines = [f"The cluster, HA and replication configuration is deleted from {self.node}."]
+        lines = [f"the cluster, HA and replication configuration is deleted from {self.node}"]
         proven = separation.proven_elsewhere(facts, self.node)
         if only_copies := [vmid for vmid in premise.elsewhere if vmid not in proven]:
-            lines.append(f"Guest configurations deleted with no known copy on another node: {listed(only_copies)}")
+            lines.append(f"guest configurations deleted with no known copy on another node: {listed(only_copies)}")
         if premise.storages:
-            lines.append(f"Shared storages disabled on {self.node}: {listed(premise.storages)}")
+            lines.append(f"shared storages disabled on {self.node}: {listed(premise.storages)}")
         return tuple(lines)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
