@@ -79,8 +79,11 @@ def test_one_that_counts_was_tried_before_or_is_accepted() -> None:
     [
         (order("other", pve01_example_com="cloudflare"), "ACME account other does not exist"),
         (order("staging", pve01_example_com="route53"), "ACME plugin route53 does not exist"),
-        (order("staging"), "for pve01: no ACME domain is configured"),
-        (Register(account="staging", contact="a@example.com", directory=STAGING), "ACME account staging already exists"),
+        (order("staging"), "no ACME domain is configured for pve01"),
+        (
+            Register(account="staging", contact="a@example.com", directory=STAGING),
+            "ACME account staging already exists",
+        ),
         (AddPlugin(plugin="cloudflare", api="cf", data="cf.env"), "ACME plugin cloudflare already exists"),
     ],
 )

@@ -354,7 +354,10 @@ def test_a_node_whose_corosync_nobody_could_reach_afterwards_is_not_restarted(st
     stage.world["pve01"].overrides["corosync-shared"] = (0, "4096\n", "")
 
     (refusal,) = planned(stage.process("one")).report.refusals
-    assert refusal == "restart/pve01: /dev/shm on pve01 is full, so pmxcfs and other local clients could not connect to corosync"
+    assert (
+        refusal
+        == "restart/pve01: /dev/shm on pve01 is full, so pmxcfs and other local clients could not connect to corosync"
+    )
 
 
 def test_a_qdevice_that_voted_has_to_vote_again_before_the_next_node(tmp_path: Path) -> None:
@@ -380,7 +383,9 @@ def test_an_armed_watchdog_is_not_risked_on_a_single_link(tmp_path: Path) -> Non
 
     report = planned(stage.process("one"), (Accept("RST-W-0001", "", "a test"),)).report
 
-    assert report.refusals == ("restart/pve01: the HA watchdog on pve01 is armed, and the cluster has only one corosync link",)
+    assert report.refusals == (
+        "restart/pve01: the HA watchdog on pve01 is armed, and the cluster has only one corosync link",
+    )
 
 
 def test_two_nodes_need_the_risk_taken_and_no_watchdog_armed(tmp_path: Path) -> None:
@@ -401,3 +406,13 @@ def test_two_nodes_need_the_risk_taken_and_no_watchdog_armed(tmp_path: Path) -> 
 def test_an_accept_that_matches_nothing_is_an_error(stage: Stage) -> None:
     with pytest.raises(UsageError, match="RST-W-0001:pve02 matches nothing"):
         planned(stage.process("one"), (Accept("RST-W-0001", "pve02", "just in case"),))
+
+
+def test_the_impact_names_the_nodes_that_could_be_fenced(stage: Stage) -> None:
+    usual = "guests keep running; /etc/pve is read-only on each node during its restart"
+    assert planned(stage.process("one")).report.impact == (usual,)
+
+    armed(stage.world["pve02"])
+    report = planned(stage.process("one"), (Accept("RST-W-0001", "pve02", "a test"),)).report
+
+    assert report.impact == (usual, "worst case: a failed restart fences the node and stops its guests (pve02)")

@@ -119,7 +119,7 @@ def test_values_that_wait_for_a_restart_are_named() -> None:
         "token": Applies.LIVE,
     }
     (note,) = [one for one in made.findings if one.code == "TOT-I-0008"]
-    assert note.message.startswith(f"{', '.join(waiting)} will wait")
+    assert note.message.startswith(f"the change to {', '.join(waiting)} takes effect only after")
 
 
 def test_what_only_other_transports_look_at_does_nothing() -> None:

@@ -36,10 +36,10 @@ def drifted() -> CorosyncWorld:
 def test_the_report_at_80_columns() -> None:
     assert before_next(text(drifted(), 80)) == (
         """\
-CRITICAL  lab: pve03 is down: no answer, and no peer sees it, and 1 more
+CRITICAL  lab: pve03 appears to be down, and 1 more
 
-Config version  4 on every node read
-Read            2 of 3 nodes, 2026-11-21T03:21:04Z
+Config version  4 on all responding nodes
+Read            2 of 3 nodes, 2026-11-21 03:21:04 UTC
 
 SETTING               VALUE
 totem.cluster_name    lab
@@ -58,44 +58,47 @@ pve01   1      1  10.77.0.1
 pve02   2      1  10.77.0.2
 pve03   3      1  10.77.0.3
 
-COPIES  /etc/pve  /etc/corosync  SAME  RUNS  LAST RELOAD  NOTE
-pve01          4              4  yes      4  ok
-pve02          4              4  yes      4  ok
-pve03          ?              ?  ?        ?  ?            pve03: no answer
+VERSIONS  /etc/pve  /etc/corosync  MATCH  RUNNING  LAST RELOAD  NOTE
+pve01            4              4  yes          4  ok
+pve02            4              4  yes          4  ok
+pve03            ?              ?  ?            ?  ?            pve03: no answer
 
-DIFFERS           /etc/pve  FILE  RUNS    WAITS FOR  ON
-totem.ip_version  ipv4      ipv4  ipv4-6  a restart  all nodes read
+DIFFERING SETTING  /etc/pve  LOCAL  RUNNING  NEEDS    NODES
+totem.ip_version   ipv4      ipv4   ipv4-6   restart  all responding
 
-TIMER                                   RUNS  BY FILE  FROM
-token                                5650 ms  5650 ms  5000 + 1 x 650
-consensus                            6780 ms  6780 ms  1.2 x token
-join                                   50 ms    50 ms  default
-token_retransmit                     1345 ms  1345 ms  token / 4.2
-token_retransmits_before_loss_const     4        4     default
-hold                                 1066 ms  1066 ms  0.8 x 1345 - 10
-interface.0.knet_ping_timeout        2825 ms  2825 ms  token / 2
-interface.0.knet_ping_interval       1412 ms  1412 ms  token / 4
-interface.0.knet_pong_count             2        2     default
+TIMER                                RUNNING  CONFIGURED  SOURCE
+token                                5650 ms     5650 ms  5000 + 1 x 650
+consensus                            6780 ms     6780 ms  1.2 x token
+join                                   50 ms       50 ms  default
+token_retransmit                     1345 ms     1345 ms  token / 4.2
+token_retransmits_before_loss_const     4           4     default
+hold                                 1066 ms     1066 ms  0.8 x 1345 - 10
+interface.0.knet_ping_timeout        2825 ms     2825 ms  token / 2
+interface.0.knet_ping_interval       1412 ms     1412 ms  token / 4
+interface.0.knet_pong_count             2           2     default
 
-WHAT TO WAIT FOR  AT MOST
-a node is lost     12.9 s  until the others go on without it
-a link is lost      6.2 s  until it shows as down
-a link returns      9.1 s  until it shows as connected
-a reload           10.7 s  until every member runs the new version
-a bad reload       15.4 s  until a cluster that it has cut shows itself
-a restart          32.4 s  until it is a member with a writable /etc/pve
+EVENT             MAX TIME
+node failure        12.9 s  until the other nodes form a new membership
+link failure         6.2 s  until the link is reported as down
+link recovery        9.1 s  until the link is reported as connected
+config reload       10.7 s  until all members run the new version
+faulty config       15.4 s  until a partition caused by a reload is detected
+corosync restart    32.4 s  until the node is a member with writable /etc/pve
 
 1 critical finding, 1 warning
-CRITICAL  pve03 is down: no answer, and no peer sees it  [NOD-E-0001]
+CRITICAL  pve03 appears to be down: unreachable over SSH and offline in corosync
+          [NOD-E-0001]
           pve03: no answer
-          tried 192.0.2.1:22
-          no member for pve01, pve02
-          fix: Look at the machine: console, BMC, power. Is it proven to be
-          down? fab node.evidence pve03
-WARNING   corosync on pve01, pve02 has values that wait for a restart
+          addresses tried: 192.0.2.1:22
+          not in the corosync membership of pve01, pve02
+          fix: Check the console, BMC and power supply of pve03. Then confirm
+          that the node is down:
+            fab node.evidence pve03
+WARNING   corosync on pve01, pve02 must be restarted to apply changed settings
           [DRF-W-0002]
-          totem.ip_version: file ipv4, runs ipv4-6
-          fix: fab cluster.restart-corosync
+          totem.ip_version: ipv4 in corosync.conf, ipv4-6 at runtime
+          fix: Restart corosync on one node at a time:
+            fab cluster.restart-corosync
 """
     )
 
@@ -104,7 +107,9 @@ WARNING   corosync on pve01, pve02 has values that wait for a restart
 def test_no_line_is_wider_than_the_terminal(width: int) -> None:
     world = drifted()
     world.write(conf_text(links=1, version=5).replace("10.77.0.1", "10.77.0.199"), "pve02")
-    assert max(len(line) for line in fitting(text(world, width))) <= width
+    # Commands are never wrapped, so that they can be pasted.
+    commands = {command for finding in corosync_report(world.corosync_facts()).findings for command in finding.commands}
+    assert max(len(line) for line in fitting(text(world, width)) if line.strip() not in commands) <= width
 
 
 def test_at_200_columns_nothing_is_cut() -> None:
@@ -115,7 +120,7 @@ def test_at_200_columns_nothing_is_cut() -> None:
 
 def test_a_healthy_cluster_says_so() -> None:
     shown = text(CorosyncWorld(3), 80)
-    assert "DIFFERS" not in shown
+    assert "DIFFERING SETTING" not in shown
     assert "…" not in shown
     assert shown.endswith("No problems found.\n")
 

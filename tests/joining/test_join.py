@@ -155,7 +155,9 @@ def test_a_newcomer_that_dies_on_its_way_is_taken_out_again(tmp_path: Path, coun
     assert members(stage) == ["pve01", "pve02"][:count]
     assert whole(stage)
     assert f"AAAAuser{count + 1} " not in stage.keys.read_text()
-    assert undone.next == (f"If a node received cluster configuration but is not a member, reset that node: fab -H {node} cluster.reset",)
+    assert undone.next == (
+        f"If a node received cluster configuration but is not a member, reset that node: fab -H {node} cluster.reset",
+    )
 
 
 @pytest.mark.parametrize(
@@ -272,3 +274,9 @@ def test_nobody_is_given_quorum_while_the_other_members_may_have_it(tmp_path: Pa
     assert report is not None
     assert report.state is not RunState.UNDONE
     assert [line for _, line in stage.asked if " -e " in line] == (["corosync-quorumtool -e 2"] * 2 if gate else [])
+
+
+def test_the_impact_names_the_nodes_whose_configuration_is_replaced(tmp_path: Path) -> None:
+    report = planned(staged(tmp_path / "stage", 2, "pve03", "pve04").process("one"), "pve03", "pve04").report
+
+    assert report.impact == ("/etc/pve on pve03, pve04 is replaced with the cluster's configuration",)

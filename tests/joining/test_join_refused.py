@@ -81,7 +81,7 @@ def refuses(stage: JoinStage, network: Network | None = None) -> list[str]:
     fleet = fleet_of(stage.world, "pve03")
     surroundings = Environment({"PVEFLEET_STATE": str(process.folder)}, False)
     fleet = replace(fleet, environment=surroundings, nodes=opened(fleet.entries), _open=opened)
-    with pytest.raises(Refused, match="refused, nothing was changed"):
+    with pytest.raises(Refused, match="refused, no changes were made"):
         change(fleet, plan.procedure, ChangeOptions(yes=True, as_json=True))
     return [one for one in plan.report.refusals if " " not in one]
 
@@ -241,7 +241,7 @@ def test_over_the_api_a_member_is_asked_that_the_newcomer_reaches(
     plan = planning.plan(replace(procedure, pairs=pairs), facts, ())
 
     assert (plan.premise.through if plan.premise else "") == asked
-    refusal = "pve03 cannot reach the API of pve01 on TCP port 8006"
+    refusal = "pve03 cannot reach the API of pve01 on TCP port 8006; use --transport ssh instead"
     assert plan.report.refusals == (() if asked else (refusal,))
 
 
@@ -288,7 +288,7 @@ def test_a_second_operator_is_refused(tmp_path: Path) -> None:
     with pytest.raises(Killed):
         start(stage.process("one", kill_at=30), "pve03")
 
-    with pytest.raises(Refused, match=f"another change holds the cluster: run {RUN}"):
+    with pytest.raises(Refused, match=f"another change has locked the cluster: run {RUN}"):
         runs.start(planned(stage.process("two"), "pve04"), stage.process("three").site(), "20261121-040000-0002")
 
     assert "pve04" not in added(stage)

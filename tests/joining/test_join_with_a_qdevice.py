@@ -37,7 +37,7 @@ def test_a_qdevice_is_taken_out_first_and_set_up_again_where_the_number_is_even(
     assert plan.report.refusals == ()
     assert report.state is RunState.DONE, report.steps
     told = [step.title for step in plan.report.steps if step.id.startswith(("qdevice", "join"))]
-    assert [title.partition(": then ")[2].partition(" votes")[0] for title in told] == (
+    assert [title.partition("(new total: ")[2].partition(" votes")[0] for title in told] == (
         ["2", "3", "4", "5"] if again else ["2", "3"]
     )
     orders = [" ".join(line.split()[1:3]) for _, line in stage.asked if line.startswith("pvecm")]

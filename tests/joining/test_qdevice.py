@@ -140,7 +140,7 @@ def test_the_service_stays_where_somebody_begins_to_use_it_meanwhile(tmp_path: P
     report = start(stage.process("one", at_moment=another), replace(REMOVE, purge_host=True))
 
     assert report.state is RunState.STOPPED
-    assert report.steps[-1].why == f"{HOST} still serves other"
+    assert report.steps[-1].why == f"QNetd server {HOST} is still used by other"
     assert stage.server.runs
     back = take_up(stage.process("two"), RemoveQdevice, runs.undo)
     assert back is not None

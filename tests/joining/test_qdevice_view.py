@@ -16,7 +16,7 @@ NODES = (QdeviceNodeRow("pve01", "Connected", True, True), QdeviceNodeRow("pve02
 def printed(row: QdeviceRow | None, nodes: tuple[QdeviceNodeRow, ...], server: QnetdRow | None) -> list[str]:
     report = QdeviceReport(
         cluster="lab",
-        taken_at="2026-11-21T03:21:04Z",
+        taken_at="2026-11-21 03:21:04 UTC",
         here="",
         nodes_total=2,
         nodes_read=2,
@@ -35,7 +35,7 @@ def test_the_device_its_server_and_a_line_per_node() -> None:
     assert printed(ROW, NODES, QnetdRow("witness", True, ("lab", "other")))[2:-2] == [
         "QDevice  partly connected (192.0.2.9:5403, ffsplit; 1 of 1 vote cast), pve02: Connecting",
         "Server   witness: serves lab, other",
-        "Read     2 of 2 nodes, 2026-11-21T03:21:04Z",
+        "Read     2 of 2 nodes, 2026-11-21 03:21:04 UTC",
         "",
         "NODE   STATE       VOTE  TCP 5403",
         "pve01  Connected   yes   yes",

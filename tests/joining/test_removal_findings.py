@@ -162,8 +162,8 @@ def test_what_names_the_node_comes_with_the_command_that_changes_it() -> None:
         "/etc/pve/ha/rules.cfg, node-affinity: web: ha-manager rules set node-affinity web --nodes pve01:2",
         "/etc/pve/jobs.cfg, vzdump: nightly: pvesh set /cluster/backup/nightly --node pve01",
         "/etc/pve/replication.cfg, local: 100-0: pvesr delete 100-0 --force 1",
-        "/etc/pve/replication.cfg, local: 104-0: goes on from where guest 104 runs next; "
-        "without it: pvesr delete 104-0 --force 1",
+        "/etc/pve/replication.cfg, local: 104-0: the job continues from the next node that runs guest 104; "
+        "to delete the job: pvesr delete 104-0 --force 1",
         "/etc/pve/mapping/pci.cfg, gpu: map id=10de:1,node=pve04,path=0000:01:00.0",
     )
 
@@ -175,8 +175,8 @@ def test_replication_from_a_node_that_lives_is_part_of_the_inventory() -> None:
     (found,) = [one for one in judged(world) if one.code == "REM-W-0005"]
 
     assert found.evidence == (
-        "/etc/pve/replication.cfg, local: 104-0: goes on from where guest 104 runs next; "
-        "without it: pvesr delete 104-0",
+        "/etc/pve/replication.cfg, local: 104-0: the job continues from the next node that runs guest 104; "
+        "to delete the job: pvesr delete 104-0",
     )
 
 

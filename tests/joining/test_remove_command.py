@@ -37,14 +37,14 @@ def test_any_other_name_is_no_node() -> None:
     world = World(3)
     with pytest.raises(UsageError, match="and has no directory in /etc/pve/nodes") as refused:
         remove(asked(world, "pve4"), dead=False, off=())
-    assert refused.value.hint == "known: pve01, pve02, pve03"
+    assert refused.value.hint == "known names: pve01, pve02, pve03"
     with pytest.raises(UsageError, match="and has no directory in /etc/pve/nodes") as refused:
         remove(asked(world, "pve3"), dead=False, off=())
     assert refused.value.hint == "did you mean pve03?"
 
     for node in world.nodes.values():
         node.pmxcfs = "hung"
-    with pytest.raises(UsageError, match="nobody says whether"):
+    with pytest.raises(UsageError, match="/etc/pve/nodes could not be read"):
         remove(asked(world, "pve04"), dead=False, off=())
 
 

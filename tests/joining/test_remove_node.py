@@ -158,7 +158,9 @@ def test_while_somebody_else_is_away_the_qdevice_is_left_for_later(tmp_path: Pat
     plan = planning.plan(procedure, process.site().observe(procedure.reads), accepts)
     report = runs.start(plan, process.site(), RUN)
 
-    assert "the QDevice on 192.0.2.100 must be removed after pve05 is back online" in [one.message for one in plan.report.findings]
+    assert "the QDevice on 192.0.2.100 must be removed after pve05 is back online" in [
+        one.message for one in plan.report.findings
+    ]
     assert report.state is RunState.DONE, report.steps
     assert [step.id for step in report.steps] == ["delnode/pve06", "tidy"]
     assert "Bring pve05 back online, then remove the QDevice: fab cluster.qdevice-remove" in report.next[-2]
@@ -225,7 +227,10 @@ def test_taking_it_back_halfway_says_that_the_node_stays_out_and_how_it_returns(
     report = take_up(stage.process("two"), RemoveNode, runs.undo, sweep="undone")
 
     assert report is not None
-    assert "cannot be taken back: shut down pve04 and verify that it is powered off; remove pve04 from" in report.notes[-1]
+    assert (
+        "these steps cannot be undone: shut down pve04 and verify that it is powered off; remove pve04 from"
+        in report.notes[-1]
+    )
     assert ["cluster.join" in line for line in report.next] == [True]
 
 
@@ -295,3 +300,15 @@ def test_the_address_of_a_node_that_left_is_no_known_host_any_more(tmp_path: Pat
     subprocess.run(local, env={"PATH": "/usr/bin:/bin"}, capture_output=True, check=True)
 
     assert known.read_text() == after
+
+
+def test_the_impact_names_the_removed_nodes_and_the_guests_left_on_them(tmp_path: Path) -> None:
+    alive = planned(staged(tmp_path / "alive").process("one")).report
+    stage = staged(tmp_path / "dead", 3, dead=("pve02", "pve03"))
+    stage.world["pve03"].vms = {103: "running"}
+
+    assert alive.impact == ("powered off and permanently removed from the cluster: pve04",)
+    assert planned(stage.process("one"), RESCUE).report.impact == (
+        "permanently removed from the cluster: pve02, pve03",
+        "guests that stay down until they are recovered: 103",
+    )

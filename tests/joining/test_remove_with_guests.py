@@ -155,3 +155,11 @@ def test_a_node_in_maintenance_leaves_no_order_behind(tmp_path: Path) -> None:
     (lane,) = planned(stage.process("one"), RemoveNode(("pve04",), provable=True)).lanes
 
     assert [step.id for step in lane.steps] == ["off/pve04", "service/pve04", "delnode/pve04", "tidy"]
+
+
+def test_the_impact_groups_the_guests_by_downtime(tmp_path: Path) -> None:
+    assert planned(staged(tmp_path / "stage").process("one")).report.impact == (
+        "powered off and permanently removed from the cluster: pve02",
+        "no downtime (live migration): VM 100, VM 103, VM 105",
+        "short downtime (restart migration): CT 102",
+    )

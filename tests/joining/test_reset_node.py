@@ -170,7 +170,11 @@ def is_armed(stage: ResetStage) -> None:
 
 
 def is_at_it(stage: ResetStage) -> None:
-    stage.world[NODE].overrides["detached-tasks"] = (0, "task reset\nunit active\nsaid stopping the cluster services\n", "")
+    stage.world[NODE].overrides["detached-tasks"] = (
+        0,
+        "task reset\nunit active\nsaid stopping the cluster services\n",
+        "",
+    )
 
 
 GATES: dict[str, Callable[[ResetStage], None]] = {
@@ -216,3 +220,9 @@ def test_without_this_gate_the_node_would_have_been_separated(tmp_path: Path, ga
         runs.start(plan, process.site(), RUN)
 
         assert ("systemd-run separate" in native(stage)) is bool(dropped)
+
+
+def test_the_impact_says_what_is_deleted_from_the_node(tmp_path: Path) -> None:
+    impact = planned(staged(tmp_path / "stage").process("one")).report.impact
+
+    assert impact[0] == f"the cluster, HA and replication configuration is deleted from {NODE}"

@@ -54,7 +54,7 @@ def ended(hosts: Path, folder: Path, run: str) -> str:
         code, report, err = resume(hosts, folder / "two", run)
         if code == 0:
             return "done"
-        if any("the fallback has put the old configuration back" in step["why"] for step in report["steps"]):
+        if any("the automatic rollback restored the previous" in step["why"] for step in report["steps"]):
             code, lines, err = Changing(hosts, folder / "three", "run.undo", run, "--yes").end()
             assert code == 0, (lines[-1:], err)
             return "undone"

@@ -272,4 +272,4 @@ def test_a_healthy_cluster_is_shown_whole(operator: Operator) -> None:
     assert (ran.exit, ran.findings) == (0, [])
     shown = operator.fab("cluster.corosync", COLUMNS="80")
     assert "…" not in shown.out
-    assert shown.out.endswith("Nothing wrong was found.\n")
+    assert shown.out.endswith("No problems found.\n")

@@ -19,7 +19,7 @@ from tests.system.conftest import SETTLE_SECONDS, Operator, well
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 STRUCK, NEXT = "pve02", "pve03"
-STAYING = "all is well"
+STAYING = "checks pass; confirming stability"
 """How it is told that all is well again, and looked at for a while before the next node's turn."""
 SCRIPT = "sh -s -- [0-9]*-[0-9]*-[0-9a-f]* 1 20"
 """How the script that acts shows in a node's process list."""
@@ -182,7 +182,7 @@ def test_what_corosync_needs_is_gone_before_its_turn(operator: Operator, lab: La
 
     assert struck.code == 20
     assert struck.phases == {"pve01": "done", STRUCK: "refused", NEXT: "waiting"}
-    assert struck.why.startswith("corosync -t on pve02 gave no answer: "), struck.why
+    assert struck.why.startswith("could not validate corosync.conf on pve02 with corosync -t: "), struck.why
     assert "/var/lib/corosync" in struck.why
     assert struck.restarts == {STRUCK: 0, NEXT: 0}
     goes_on(lab, operator, tmp_path / "two", struck.report["id"])

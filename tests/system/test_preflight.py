@@ -121,7 +121,7 @@ def test_who_begins_the_cluster_may_have_guests_by_the_acceptance_suite_too(blan
         shell.out("pve02", "qm destroy 100")
 
     assert [one for one in ran.findings if one[0] not in REMARKS] == []
-    outcomes = {test["node"]: test["outcome"] for test in ran.document["suite"] if test["name"] == "it has no guests"}
+    outcomes = {test["node"]: test["outcome"] for test in ran.document["suite"] if test["name"] == "node has no guests"}
     assert outcomes == {"pve02": "skipped", "pve01": "passed"}
 
 
@@ -138,9 +138,9 @@ def test_beside_a_member_its_corosync_keeps_its_port_and_the_acceptance_suite_ag
     assert {row["name"]: row["standing"] for row in ran.document["nodes"]} == {"pve01": "member", "pve02": "alone"}
     assert [[path["heard"] for path in pair["paths"]] for pair in ran.document["pairs"]] == [[True, True]] * 2
     outcomes = {(test["node"], test["name"]): test["outcome"] for test in ran.document["suite"]}
-    assert outcomes["pve02", "it has no guests"] == "passed"
-    assert outcomes["pve01", "it has no guests"] == "skipped"
-    assert outcomes["pve01", "it has quorum and nobody is away"] == "passed"
+    assert outcomes["pve02", "node has no guests"] == "passed"
+    assert outcomes["pve01", "node has no guests"] == "skipped"
+    assert outcomes["pve01", "cluster is quorate and all nodes are online"] == "passed"
     assert outcomes["pve02", "corosyncs packets arrive on every link"] == "passed"
 
 

@@ -133,4 +133,4 @@ def test_it_makes_way_for_nodes_that_join_and_is_set_up_again(
     assert "Total votes:      5" in shell.out("pve04", "corosync-quorumtool -s")
     assert operator.fab("cluster.qdevice-status").exit == 0
     again = operator.fab("cluster.wizard", "--answers", str(answers), "--yes")
-    assert (again.exit, "there is nothing to do" in again.out) == (0, True), again.err
+    assert (again.exit, "There is nothing to do" in again.out) == (0, True), again.err

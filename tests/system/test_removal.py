@@ -101,7 +101,7 @@ def test_the_last_of_three_takes_both_others_out_in_a_run_that_is_killed_on_its_
     lab.freeze("pve02")
     assert alone(lab)
     command = ("cluster.remove", "pve02,pve03", "--dead", "--confirm", "remove pve02, pve03")
-    alive = operator.fab(*command, PVEFLEET_STATE=str(tmp_path / "one"))
+    alive = operator.fab(*command, "--json", PVEFLEET_STATE=str(tmp_path / "one"))
     assert (alive.exit, "EVD-E-0001:pve02" in alive.err) == (3, True), alive.err
     lab.bmc("pve02", "off")
 

@@ -70,7 +70,7 @@ def test_the_gate_keeps_a_node_from_being_reset(
     before = ha.boots()[struck]
     state = {"PVEFLEET_STATE": str(tmp_path)}
 
-    refused = operator.fab("-H", struck, "cluster.restart-corosync", "--yes", **state)
+    refused = operator.fab("-H", struck, "cluster.restart-corosync", "--yes", "--json", **state)
 
     assert refused.exit == 3, refused.err
     assert f"RST-W-0001:{struck}" in refused.err
