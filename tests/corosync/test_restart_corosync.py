@@ -135,7 +135,7 @@ def test_a_second_operator_is_refused_and_told_who_holds_the_cluster(stage: Stag
         start(stage.process("one", kill_at=28))
 
     with pytest.raises(
-        Refused, match="another change holds the cluster: run 20261121-032104-0001 of somebody@somewhere"
+        Refused, match="another change has locked the cluster: run 20261121-032104-0001 of somebody@somewhere"
     ):
         start(stage.process("two"), "20261121-040000-0002")
 
@@ -404,7 +404,7 @@ def test_two_nodes_need_the_risk_taken_and_no_watchdog_armed(tmp_path: Path) -> 
 
 
 def test_an_accept_that_matches_nothing_is_an_error(stage: Stage) -> None:
-    with pytest.raises(UsageError, match="RST-W-0001:pve02 matches nothing"):
+    with pytest.raises(UsageError, match="RST-W-0001:pve02 does not match any finding"):
         planned(stage.process("one"), (Accept("RST-W-0001", "pve02", "just in case"),))
 
 

@@ -212,7 +212,7 @@ def test_what_cannot_be_set_is_said_before_anything_connects(text: str, said: st
 def test_a_key_named_twice_and_no_key_at_all_are_errors() -> None:
     with pytest.raises(UsageError, match="given more than once"):
         parse_settings(["token=1000", "token=2000"])
-    with pytest.raises(UsageError, match="nothing"):
+    with pytest.raises(UsageError, match="no corosync setting was given"):
         parse_settings([])
 
 

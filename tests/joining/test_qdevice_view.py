@@ -16,7 +16,7 @@ NODES = (QdeviceNodeRow("pve01", "Connected", True, True), QdeviceNodeRow("pve02
 def printed(row: QdeviceRow | None, nodes: tuple[QdeviceNodeRow, ...], server: QnetdRow | None) -> list[str]:
     report = QdeviceReport(
         cluster="lab",
-        taken_at="2026-11-21 03:21:04 UTC",
+        taken_at="2026-11-21T03:21:04Z",
         here="",
         nodes_total=2,
         nodes_read=2,

@@ -141,7 +141,7 @@ def test_beside_a_member_its_corosync_keeps_its_port_and_the_acceptance_suite_ag
     assert outcomes["pve02", "node has no guests"] == "passed"
     assert outcomes["pve01", "node has no guests"] == "skipped"
     assert outcomes["pve01", "cluster is quorate and all nodes are online"] == "passed"
-    assert outcomes["pve02", "corosyncs packets arrive on every link"] == "passed"
+    assert outcomes["pve02", "corosync packets arrive on every link"] == "passed"
 
 
 def test_the_acceptance_suite_names_the_link_on_which_a_firewall_stands(blank: Lab) -> None:
