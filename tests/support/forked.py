@@ -22,8 +22,8 @@ from typing import Any
 from tests.support.waiting import HANGS
 
 ROOT = Path(__file__).resolve().parents[2]
-_idle: list[subprocess.Popen[str]] = []
-"""Processes that have loaded it. Each runs one command line at a time."""
+_idle: dict[str, list[subprocess.Popen[str]]] = {"fab": [], "pvefleet": []}
+"""Loaded processes by program name, which is fixed at import. Each runs one command line at a time."""
 
 
 @dataclass(frozen=True)
@@ -36,10 +36,10 @@ class Ran:
 def run(*argv: str, env: Mapping[str, str], head: bool = False, seconds: float = HANGS) -> Ran:
     """Run a command line of ``fab`` or ``pvefleet``; with *head* its reader leaves after the first line."""
     try:
-        loaded = _idle.pop()
+        loaded = _idle[argv[0]].pop()
     except IndexError:
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-        loaded = subprocess.Popen([sys.executable, "-m", __name__], cwd=ROOT, env={}, text=True, **pipes)
+        loaded = subprocess.Popen([sys.executable, "-m", __name__, argv[0]], cwd=ROOT, env={}, text=True, **pipes)
     try:
         print(
             json.dumps({"argv": argv, "env": dict(env), "head": head, "seconds": seconds}),
@@ -51,7 +51,7 @@ def run(*argv: str, env: Mapping[str, str], head: bool = False, seconds: float =
         with loaded:
             loaded.kill()
         raise
-    _idle.append(loaded)
+    _idle[argv[0]].append(loaded)
     if said.pop("late"):
         raise subprocess.TimeoutExpired(argv, seconds, said["out"], said["err"])
     return Ran(**said)
@@ -64,8 +64,9 @@ def pvefleet(*argv: str, columns: int = 80, head: bool = False, **variables: str
 
 def end() -> None:
     """End all that wait for a command line."""
-    while _idle:
-        _idle.pop().communicate()
+    for processes in _idle.values():
+        while processes:
+            processes.pop().communicate()
 
 
 def _load() -> None:
@@ -125,6 +126,7 @@ def _end_of(child: int, seconds: float) -> dict[str, object]:
 
 
 if __name__ == "__main__":
+    del sys.argv[0]  # The program name takes its place.
     _load()
     sys.argv = _serve()
     if sys.argv[0] == "fab":
