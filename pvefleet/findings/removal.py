@@ -14,7 +14,7 @@ LEAVING_NODE_HAS_GUESTS = Kind(
     "node to be removed still has guests",
     "The cluster would lose these guests: their configurations stay in the directory of the removed node, and their "
     "local disks leave with the node.",
-    "Migrate HA guests with the ha-manager commands in the evidence. Migrate the other guests: `pvefleet "
+    "Migrate any HA guests with the ha-manager commands listed here. Migrate the other guests: `pvefleet "
     "guest.migrate --guests @node-{subject} --to {target}`",
 )
 
@@ -39,7 +39,7 @@ CONFIGURATION_NAMES_NODE = Kind(
     "REM-W-0005",
     "cluster configuration refers to the node to be removed",
     "These settings are not changed: the removal deletes only the node's directory and SSH keys from /etc/pve.",
-    "Change the settings with the commands in the evidence, before or after the removal. Search for remaining "
+    "Change the settings with the commands listed here, before or after the removal. Search for remaining "
     "references on {node}: `grep -rw {name} /etc/pve --include=*.cfg`",
 )
 
@@ -124,7 +124,7 @@ CEPH_MAY_NEED_NODE = Kind(
     "Ceph may still depend on the dead node",
     "The cluster uses Ceph, and the Ceph services of a dead node cannot be read. Removing the node from Proxmox VE "
     "leaves its OSDs and monitor in the Ceph maps, and the node in the CRUSH map.",
-    "After the removal, run the commands in the evidence on a remaining node. Wait for HEALTH_OK before you purge an "
+    "After the removal, run the commands listed here on a remaining node. Wait for HEALTH_OK before you purge an "
     "OSD. List the OSDs on {node}: `ceph osd tree`",
 )
 
