@@ -46,13 +46,17 @@ def mute(world: HaWorld) -> None:
     ("broken", "proofs", "why"),
     [
         (lambda _: None, (), ""),
-        (lambda world: world.kill("pve03"), (), "pve03 is not proven down: nobody has looked for it"),
+        (lambda world: world.kill("pve03"), (), "pve03 is not confirmed down: it was not checked for signs of life"),
         (lambda world: world.kill("pve03"), (proof("pve03"),), ""),
-        (cut_off, (proof("pve03", suffices=False),), "pve03 is not proven down: nobody has looked for it"),
-        (silent, (proof("pve03"),), "pve03 was not read: pve03: no answer"),
-        (lambda world: world.cut.add(("pve02", 1)), (), "link 1 from pve01 to pve02 is down"),
-        (lambda world: (world.kill("pve02"), world.kill("pve03")), (), "pve01 has no quorum"),
-        (mute, (), "corosync on pve02 does not answer"),
+        (
+            cut_off,
+            (proof("pve03", suffices=False),),
+            "pve03 is not confirmed down: it was not checked for signs of life",
+        ),
+        (silent, (proof("pve03"),), "pve03 could not be read: pve03: no answer"),
+        (lambda world: world.cut.add(("pve02", 1)), (), "corosync link 1 from pve01 to pve02 is down"),
+        (lambda world: (world.kill("pve02"), world.kill("pve03")), (), "pve01 is not quorate"),
+        (mute, (), "corosync on pve02 does not respond"),
     ],
 )
 def test_it_opens_only_where_nobody_can_be_running_elsewhere(
@@ -85,7 +89,7 @@ def test_with_a_node_proven_down_it_is_armed_and_says_what_becomes_of_its_guests
     stage.world.add("vm:101", "pve03", state="freeze")
     stage.world.die("pve03")
     refused = armed(stage, ArmHa()).report.refusals
-    assert refused == ("ha/arm: pve03 is not proven down: nobody has looked for it",)
+    assert refused == ("ha/arm: pve03 is not confirmed down: it was not checked for signs of life",)
     stage.proofs = (proof("pve03"),)
 
     plan = armed(stage, ArmHa((("pve03", "burnt"),)))

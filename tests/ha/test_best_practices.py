@@ -64,7 +64,7 @@ def found(world: Cluster) -> Sequence[Finding]:
 
 def said(world: Cluster) -> list[str]:
     findings = found(world)
-    assert [objection(one.fix) for one in findings] == [""] * len(findings)
+    assert [objection(one) for one in findings] == [""] * len(findings)
     return [one.message for one in findings]
 
 
@@ -88,24 +88,22 @@ def test_many_guests_that_are_bound_to_their_nodes_are_one_finding() -> None:
 
     (one,) = found(world)
 
-    assert one.message == (
-        "6 guests under HA cannot be started on another node: vm:200, vm:201, vm:202, vm:203 and 2 more"
-    )
-    assert one.evidence[0] == "vm:200 vm200: scsi0 is on local-lvm, not on ZFS"
-    assert one.fix.endswith("On pve01: qm disk move 200 scsi0 nas --delete 1")
-    assert objection(one.fix) == ""
+    assert one.message == ("6 HA resources cannot start on another node: vm:200, vm:201, vm:202, vm:203 and 2 more")
+    assert one.evidence[0] == "vm:200 vm200: disk scsi0 is on local storage local-lvm, which is not ZFS"
+    assert one.fix.endswith("on pve01: qm disk move 200 scsi0 nas --delete 1")
+    assert objection(one) == ""
 
 
 @pytest.mark.parametrize(
     ("text", "why", "fix"),
     [
-        (ZFS, "scsi0 is copied to no other node", "fab replication.create 200 pve02"),
+        (ZFS, "disk scsi0 is local and not replicated", "fab replication.create 200 pve02"),
         (
             SHARED + "hostpci0: 0000:01:00.0\n",
-            "hostpci0 is a device of its own node",
+            "hostpci0 is a passed-through host device",
             "fab ha.add-rule home-200 --guests 200 --prefer pve01 --strict",
         ),
-        ("scsi0: /dev/sdb,size=4G\n", "scsi0 is /dev/sdb of its own node", "fab replication.list"),
+        ("scsi0: /dev/sdb,size=4G\n", "scsi0 uses the host path /dev/sdb", "fab replication.list"),
     ],
 )
 def test_what_binds_a_guest_is_named(text: str, why: str, fix: str) -> None:
@@ -116,7 +114,7 @@ def test_what_binds_a_guest_is_named(text: str, why: str, fix: str) -> None:
 
     assert one.evidence == (f"vm:200 vm200: {why}",)
     assert one.fix.endswith(fix)
-    assert objection(one.fix) == ""
+    assert objection(one) == ""
 
 
 def test_a_guest_that_a_strict_rule_holds_to_its_node_is_there_on_purpose() -> None:
@@ -202,12 +200,12 @@ def mapped(world: Cluster) -> None:
 @pytest.mark.parametrize(
     ("spoil", "message"),
     [
-        (without_nas, "nas is not for pve03, where HA may start vm:100, vm:101"),
+        (without_nas, "storage nas is not enabled on pve03, where HA may start vm:100, vm:101"),
         (
             lambda world: world.storages("pve03", down="nas"),
-            "nas does not work on pve03, where HA may start vm:100, vm:101",
+            "storage nas is not active on pve03, where HA may start vm:100, vm:101",
         ),
-        (mapped, "gpu is mapped to no device of pve03, where HA may start vm:200"),
+        (mapped, "resource mapping gpu has no device on pve03, where HA may start vm:200"),
     ],
 )
 def test_what_a_node_lacks_that_may_take_guests_is_named(spoil: Callable[[Cluster], None], message: str) -> None:
@@ -235,7 +233,7 @@ def test_nodes_that_could_not_take_the_guests_of_another_are_named() -> None:
 
     assert (one.code, one.subject) == ("HAV-W-0039", "pve02")
     assert one.message == (
-        "if one of pve01, pve03 failed, pve02 would get guests with 58.6 GiB more, and has 48.0 GiB to give"
+        "if one of pve01, pve03 failed, HA would move guests with 58.6 GiB of memory to pve02, which has 48.0 GiB free"
     )
     assert one.fix.endswith("fab ha.what-if --lost pve01")
 

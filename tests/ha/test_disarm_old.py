@@ -85,7 +85,9 @@ def test_it_is_armed_in_the_reverse_order(tmp_path: Path) -> None:
 @pytest.mark.parametrize("mode", ["freeze", "ignore"])
 def test_the_plan_says_what_it_comes_to(tmp_path: Path, mode: str) -> None:
     report = planned(staged(tmp_path / "stage").process("one"), DisarmHa(mode)).report
-    assert report.summary == "disarm HA by stopping its services on 3 nodes: guests run on, HA does nothing"
+    assert (
+        report.summary == "disarm HA by stopping the LRM and CRM on 3 nodes; guests keep running without HA protection"
+    )
 
 
 def test_one_older_node_is_enough_and_a_new_cluster_is_told(tmp_path: Path) -> None:
@@ -114,21 +116,27 @@ def test_a_node_that_reboots_meanwhile_stays_off(tmp_path: Path) -> None:
 
 
 BROKEN: dict[str, tuple[Callable[[StoppableHa], object], str]] = {
-    "dead": (lambda there: there.die("pve03"), "pve03 was not read: pve03: no answer"),
-    "cut off": (lambda there: setattr(there["pve03"], "part", 2), "pve01 does not see pve03 as a member"),
+    "dead": (lambda there: there.die("pve03"), "pve03 could not be read: pve03: no answer"),
+    "cut off": (
+        lambda there: setattr(there["pve03"], "part", 2),
+        "the corosync membership of pve01 does not include pve03",
+    ),
     "moving": (
         lambda there: there.ha.manager["service_status"]["vm:100"].update(state="migrate", target="pve03"),
-        "HA is busy with vm:100: migrate",
+        "HA resource vm:100 is still in state migrate",
     ),
     "order": (
         lambda there: setattr(there.ha, "commands", "migrate vm:100 pve03\n"),
-        "HA has not taken up this order yet: migrate vm:100 pve03",
+        "the CRM has not processed this queued command yet: migrate vm:100 pve03",
     ),
-    "no manager": (lambda there: setattr(there.ha, "manager_age", 300), "the HA manager does not report"),
-    "maintenance": (lambda there: there.maintenance("pve03"), "pve03 is in maintenance"),
+    "no manager": (
+        lambda there: setattr(there.ha, "manager_age", 300),
+        "the HA manager (CRM) is not updating its status",
+    ),
+    "maintenance": (lambda there: there.maintenance("pve03"), "pve03 is in HA maintenance mode"),
     "silent": (
         lambda there: there.ha.agent_ages.update(pve03=50),
-        "the HA agent of pve03 has not reported for 50 s",
+        "the HA LRM on pve03 has not updated its status for 50 s",
     ),
 }
 
@@ -198,7 +206,7 @@ def test_a_manager_stops_only_when_no_agent_renews_its_lock(tmp_path: Path, rene
 
     assert (done.returncode == 0, asked.exists()) == (stops, stops), done
     if not stops:
-        assert done.stdout == "an HA agent still needs its manager: ha_agent_pve02_lock\n"
+        assert done.stdout == "cannot stop the CRM: an LRM is still active and holds ha_agent_pve02_lock\n"
 
 
 def wanted(stage: Stage) -> list[str]:
@@ -271,7 +279,7 @@ def test_a_second_operator_arms_what_the_first_has_forgotten(tmp_path: Path) -> 
 
     plan = planned(stage.process("two"), ArmHa())
 
-    assert plan.report.summary == "arm HA, which then carries out what waits: stop vm:100 60"
+    assert plan.report.summary == "arm HA; the CRM then runs its queued commands: stop vm:100 60"
     assert run(stage, ArmHa(), number=2).state is RunState.DONE
 
 
@@ -279,7 +287,7 @@ def test_it_is_not_armed_while_a_node_is_cut_off(tmp_path: Path) -> None:
     stage = off(tmp_path / "stage")
     stage.world["pve03"].part = 2
     assert planned(stage.process("two"), ArmHa()).report.refusals == (
-        "ha/arm: pve03 is not proven down: nobody has looked for it",
+        "ha/arm: pve03 is not confirmed down: it was not checked for signs of life",
     )
 
 
@@ -288,7 +296,7 @@ def test_an_agent_that_has_died_was_not_stopped(tmp_path: Path) -> None:
     for name in stage.world.nodes:
         world(stage).states[name, AGENT] = world(stage).states[name, MANAGER] = "failed"
     assert not stopped_ha.stopped(stage.world.facts(Section.HA)).met
-    assert planned(stage.process("one"), ArmHa()).report.idle == "HA is armed"
+    assert planned(stage.process("one"), ArmHa()).report.idle == "HA is already armed"
 
     world(stage).states["pve02", AGENT], world(stage).ha.agents["pve02"]["mode"] = "inactive", "restart"
     assert len(planned(stage.process("one"), ArmHa()).report.steps) == 1
@@ -298,7 +306,7 @@ def test_what_was_not_seen_is_not_stopped() -> None:
     there = StoppableHa()
     there["pve02"].overrides["ha-units"] = (124, "", "")
     facts = there.facts(Section.HA)
-    why = "it was not seen whether the HA services of pve02 run"
+    why = "the state of the HA services on pve02 is unknown"
     assert (stopped_ha.stopped(facts).why, stopped_ha.may_stop(facts).why) == (why, why)
 
 

@@ -136,7 +136,9 @@ def test_it_is_not_armed_while_a_node_is_away(tmp_path: Path) -> None:
     stage = disarmed(tmp_path / "stage")
     stage.world.kill("pve03")
 
-    assert switch(stage, ArmHa()).report.refusals == ("ha/arm: pve03 is not proven down: nobody has looked for it",)
+    assert switch(stage, ArmHa()).report.refusals == (
+        "ha/arm: pve03 is not confirmed down: it was not checked for signs of life",
+    )
 
 
 @pytest.mark.sweep

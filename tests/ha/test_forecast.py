@@ -106,13 +106,13 @@ APART = "resource-affinity: apart\n\taffinity negative\n\tresources vm:100,vm:10
 @pytest.mark.parametrize(
     ("made", "why"),
     [
-        (case({"vm:100": "n1"}, PIN, lost="n1"), "it may be on n1 alone"),
-        (case({"vm:100": "n1"}, PIN, drained="n1"), "it may be on n1 alone"),
+        (case({"vm:100": "n1"}, PIN, lost="n1"), "a strict HA rule or group allows only n1"),
+        (case({"vm:100": "n1"}, PIN, drained="n1"), "a strict HA rule or group allows only n1"),
         (
             case({"vm:100": "n1", "vm:101": "n2"}, APART, lost="n1", nodes=2),
-            "it is kept apart: vm:101 is on n2",
+            "a resource affinity rule keeps vm:100 apart from vm:101 on n2",
         ),
-        (case({"vm:100": "n1"}, lost="n1", nodes=1), "no node is left"),
+        (case({"vm:100": "n1"}, lost="n1", nodes=1), "no node is online"),
     ],
 )
 def test_a_guest_that_no_node_may_take_says_why(made: Case, why: str) -> None:

@@ -45,7 +45,7 @@ def test_plan_names_a_longer_shutdown_timeout_that_ha_ignores(tmp_path: Path) ->
 
     (finding,) = planned(stage.process("one"), SetGuests("110", state="stopped")).report.findings
 
-    assert "HA ignores down=600 of vm:110" in finding.message
+    assert "HA ignores the shutdown timeout (down=600) of vm:110" in finding.message
 
 
 @pytest.mark.parametrize(

@@ -78,7 +78,7 @@ def test_a_failover_takes_it_along(tmp_path: Path, managed: bool) -> None:
     stage = failover(tmp_path / "stage", managed=managed)
     plan = failing.planned(stage.process("zero"), failing.FAILOVER, ACCEPT).report
     (step,) = [step for step in plan.steps if step.id == "ha/ignore"]
-    assert ("disabled first, which stops it" if managed else "taken out of HA meanwhile") in step.title
+    assert ("disabled first, which stops the guest" if managed else "temporarily removed from HA") in step.title
 
     report = fail_over(stage.process("one"))
 
@@ -111,7 +111,10 @@ def test_one_that_ha_does_not_let_go_stays_and_the_others_run(tmp_path: Path) ->
     report = fail_over(stage.process("one"))
 
     assert report.state is RunState.STUCK
-    assert "100 stays on pve02: HA does not let go of it: service 'vm:100' in error state" in failing.said(report)
+    assert (
+        "guest 100 was not moved from pve02: could not release vm:100 from HA: service 'vm:100' in error state"
+        in failing.said(report)
+    )
     assert (stage.runs, stage.places[100]) == ({101: "pve03"}, "pve02")
     assert not any("rollback" in line and "vm-100-" in line for _, line in stage.asked)
     cleaned = take_up(stage.process("two"), Failover, runs.undo, sweep="undone")

@@ -106,9 +106,9 @@ def test_every_reason_names_the_other_side() -> None:
     found = conflicts([together("t", "a b"), apart("s", "a b"), on_nodes("n", "a", "n1:2 n2:1")], NODES)
 
     reasons = {name: " ".join(why) for (_, name), why in found.items()}
-    assert "s keeps guests apart" in reasons["t"]
-    assert "t keeps guests together" in reasons["s"]
-    assert "is in t" in reasons["n"]
+    assert "rule s separates resources" in reasons["t"]
+    assert "kept together by t" in reasons["s"]
+    assert "is also in resource affinity rule t" in reasons["n"]
 
 
 def test_a_rule_that_falls_through_others_names_them() -> None:
@@ -117,9 +117,13 @@ def test_a_rule_that_falls_through_others_names_them() -> None:
     found = conflicts(rules, NODES)
 
     assert {name: why for (_, name), why in found.items()} == {
-        "web-with-cache": ("web-apart-from-db keeps guests apart that it and cache-with-db keep together",),
-        "cache-with-db": ("web-apart-from-db keeps guests apart that it and web-with-cache keep together",),
-        "web-apart-from-db": ("web-with-cache, cache-with-db keep guests together that it keeps apart",),
+        "web-with-cache": (
+            "rule web-apart-from-db separates resources that are kept together by web-with-cache and cache-with-db",
+        ),
+        "cache-with-db": (
+            "rule web-apart-from-db separates resources that are kept together by cache-with-db and web-with-cache",
+        ),
+        "web-apart-from-db": ("the rule separates resources that are kept together by web-with-cache, cache-with-db",),
     }
 
 

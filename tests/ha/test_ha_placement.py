@@ -24,13 +24,13 @@ def reason(report: HaReport, sid: str) -> str:
     [
         ("pve01", "pve01", False, Verdict.SATISFIED, ""),
         ("pve01", "pve01:2,pve02:1", False, Verdict.SATISFIED, ""),
-        ("pve02", "pve01:2,pve02:1", False, Verdict.BEST_EFFORT, "prefers pve01, available"),
-        ("pve02", "pve01:2,pve02:1", True, Verdict.BEST_EFFORT, "prefers pve01, available"),
-        ("pve03", "pve01:2,pve02:1", False, Verdict.BEST_EFFORT, "prefers pve01, available"),
-        ("pve03", "pve01:2,pve02:1", True, Verdict.VIOLATED, "may be on pve01, pve02 only"),
-        ("pve01", "pve01:1,pve02:2,pve03:3", False, Verdict.BEST_EFFORT, "prefers pve03, available"),
+        ("pve02", "pve01:2,pve02:1", False, Verdict.BEST_EFFORT, "prefers pve01, which is available"),
+        ("pve02", "pve01:2,pve02:1", True, Verdict.BEST_EFFORT, "prefers pve01, which is available"),
+        ("pve03", "pve01:2,pve02:1", False, Verdict.BEST_EFFORT, "prefers pve01, which is available"),
+        ("pve03", "pve01:2,pve02:1", True, Verdict.VIOLATED, "is restricted to pve01, pve02"),
+        ("pve01", "pve01:1,pve02:2,pve03:3", False, Verdict.BEST_EFFORT, "prefers pve03, which is available"),
         ("pve02", "pve01,pve02", True, Verdict.SATISFIED, ""),
-        ("pve02", "pve01:1,pve02", True, Verdict.BEST_EFFORT, "prefers pve01, available"),
+        ("pve02", "pve01:1,pve02", True, Verdict.BEST_EFFORT, "prefers pve01, which is available"),
     ],
 )
 def test_node_affinity_where_the_higher_priority_is_preferred(
@@ -55,7 +55,7 @@ def test_a_preferred_node_that_is_gone_makes_it_the_best_that_can_be() -> None:
     report = ha_report(world.ha_facts())
 
     assert verdicts(report) == {"rule": Verdict.BEST_EFFORT}
-    assert reason(report, "vm:100") == "prefers pve03, not available"
+    assert reason(report, "vm:100") == "prefers pve03, which is not available"
 
 
 def test_without_failback_a_guest_stays_where_it_is() -> None:
@@ -63,7 +63,9 @@ def test_without_failback_a_guest_stays_where_it_is() -> None:
     world.add("vm:100", "pve02", failback=0)
     world.node_affinity("rule", "vm:100", "pve03:2,pve02:1")
 
-    assert reason(ha_report(world.ha_facts()), "vm:100") == "prefers pve03, available, but failback is off"
+    assert (
+        reason(ha_report(world.ha_facts()), "vm:100") == "prefers pve03, which is available, but failback is disabled"
+    )
 
 
 def test_a_guest_on_its_way_to_where_it_belongs() -> None:
@@ -75,8 +77,8 @@ def test_a_guest_on_its_way_to_where_it_belongs() -> None:
 
     report = ha_report(world.ha_facts())
 
-    assert reason(report, "vm:100") == "is moving to pve03"
-    assert reason(report, "vm:101") == "may be on pve03 only (is moving to pve03)"
+    assert reason(report, "vm:100") == "is migrating to pve03"
+    assert reason(report, "vm:101") == "is restricted to pve03 (migrating to pve03)"
     assert verdicts(report) == {"prefer": Verdict.BEST_EFFORT, "must": Verdict.VIOLATED}
 
 
@@ -90,7 +92,7 @@ def test_a_rule_to_keep_away_from_nodes(strict: bool, verdict: Verdict) -> None:
     report = ha_report(world.ha_facts())
 
     assert verdicts(report) == {"avoid": verdict}
-    assert reason(report, "vm:100") == "should keep away from pve02"
+    assert reason(report, "vm:100") == "should not run on pve02"
     assert reason(report, "vm:101") == ""
 
 
@@ -126,7 +128,7 @@ def test_a_rule_binds_the_guests_that_are_kept_with_its_own() -> None:
     report = ha_report(world.ha_facts())
 
     assert verdicts(report) == {"db-on-pve2": Verdict.VIOLATED, "together": Verdict.SATISFIED}
-    assert reason(report, "vm:101") == "may be on pve02 only, as it is kept with vm:102; "
+    assert reason(report, "vm:101") == "is restricted to pve02, because it is kept together with vm:102; "
     assert {row.sid: row.verdict for row in report.services} == {
         "vm:101": Verdict.VIOLATED,
         "vm:102": Verdict.VIOLATED,
@@ -146,8 +148,8 @@ def test_who_is_kept_with_a_guest_is_kept_apart_from_its_rivals() -> None:
     report = ha_report(world.ha_facts())
 
     assert verdicts(report) == {"together": Verdict.VIOLATED, "apart": Verdict.VIOLATED}
-    assert reason(report, "vm:101") == "is not with vm:102 on pve01; is not apart from vm:103"
-    assert reason(report, "vm:103") == "is not apart from vm:101"
+    assert reason(report, "vm:101") == "must be together with vm:102 on pve01; must not share a node with vm:103"
+    assert reason(report, "vm:103") == "must not share a node with vm:101"
 
 
 def test_rules_that_share_a_guest_keep_all_of_theirs_together() -> None:
@@ -192,17 +194,17 @@ def test_only_the_guests_that_share_a_node_break_a_rule_to_keep_apart() -> None:
         "vm:101": Verdict.VIOLATED,
         "vm:102": Verdict.SATISFIED,
     }
-    assert reason(report, "vm:100") == "is not apart from vm:101"
+    assert reason(report, "vm:100") == "must not share a node with vm:101"
     assert report.summary.violated == 2
 
 
 @pytest.mark.parametrize(
     ("state", "wanted", "why"),
     [
-        ("stopped", "stopped", "does not run"),
-        ("recovery", "started", "does not run"),
-        ("fence", "started", "does not run"),
-        (None, "started", "is not taken up by the manager yet"),
+        ("stopped", "stopped", "is not running"),
+        ("recovery", "started", "is not running"),
+        ("fence", "started", "is not running"),
+        (None, "started", "is not managed by the CRM yet"),
     ],
 )
 def test_a_guest_that_takes_no_place_violates_nothing(state: str | None, wanted: str, why: str) -> None:
@@ -265,10 +267,15 @@ def old(world: HaWorld) -> HaWorld:
     ("node", "more", "verdict", "why"),
     [
         ("pve03", "", Verdict.SATISFIED, ""),
-        ("pve01", "", Verdict.BEST_EFFORT, "prefers pve03, available"),
-        ("pve01", "\tnofailback 1\n", Verdict.BEST_EFFORT, "prefers pve03, available, but failback is off"),
-        ("pve02", "", Verdict.BEST_EFFORT, "prefers pve03, available"),
-        ("pve02", "\trestricted 1\n", Verdict.VIOLATED, "may be on pve03, pve01 only"),
+        ("pve01", "", Verdict.BEST_EFFORT, "prefers pve03, which is available"),
+        (
+            "pve01",
+            "\tnofailback 1\n",
+            Verdict.BEST_EFFORT,
+            "prefers pve03, which is available, but failback is disabled",
+        ),
+        ("pve02", "", Verdict.BEST_EFFORT, "prefers pve03, which is available"),
+        ("pve02", "\trestricted 1\n", Verdict.VIOLATED, "is restricted to pve03, pve01"),
     ],
 )
 def test_groups_of_an_older_cluster(node: str, more: str, verdict: Verdict, why: str) -> None:

@@ -144,9 +144,9 @@ def test_an_error_tells_how_the_agent_ended_and_where_the_guest_really_is() -> N
     report = ha_report(world.ha_facts())
 
     assert finding(report, "HAV-E-0003").evidence == (
-        "the agent's last result: exit code 3",
-        "failed on pve02",
-        "its configuration file is on pve03",
+        "last LRM result: exit code 3",
+        "the start failed on pve02",
+        "the guest's configuration file is on pve03",
     )
 
 
@@ -155,7 +155,7 @@ def test_a_guest_in_error_failed_once_on_each_node_and_exit_code_0_is_no_reason(
     world.add("vm:200", "pve01", state="error", service={"failed_nodes": ["pve01", "pve01"]})
     world.ha.agents["pve01"]["results"] = {"uid200": {"sid": "vm:200", "state": "error", "exit_code": 0}}
 
-    assert finding(ha_report(world.ha_facts()), "HAV-E-0003").evidence == ("failed on pve01",)
+    assert finding(ha_report(world.ha_facts()), "HAV-E-0003").evidence == ("the start failed on pve01",)
 
 
 def test_a_virtual_machine_that_is_a_container() -> None:
@@ -165,7 +165,9 @@ def test_a_virtual_machine_that_is_a_container() -> None:
 
     report = ha_report(world.ha_facts())
 
-    assert finding(report, "HAV-W-0014").message == "vm:200 is under HA, but 200 is a container"
+    assert (
+        finding(report, "HAV-W-0014").message == "vm:200 is configured as an HA resource, but guest 200 is a container"
+    )
     assert states(report)["vm:200"] == "not found"
 
 
@@ -213,7 +215,7 @@ def test_a_node_that_was_powered_off_in_maintenance_is_not_called_unwilling() ->
     report = ha_report(world.ha_facts())
 
     assert codes(report) == [("NOD-E-0001", "pve03"), ("HAV-W-0009", "pve03")]
-    assert finding(report, "HAV-W-0009").message == "pve03: maintenance, its agent is silent"
+    assert finding(report, "HAV-W-0009").message == "pve03 is in maintenance mode, and its LRM is unresponsive"
 
 
 def test_a_watchdog_that_runs_without_quorum_is_critical_on_each_such_node() -> None:

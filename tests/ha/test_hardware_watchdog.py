@@ -18,14 +18,14 @@ def told(node: str, watchdog: str) -> list[str]:
     world[node].overrides["ha-watchdog"] = (0, f"armed\n{watchdog}\n", "")
     facts = world.facts(Section.HA)
     findings = list(watchdog_findings(ha_view(facts, membership(facts))))
-    assert all(objection(one.fix) == "" for one in findings)
+    assert all(objection(one) == "" for one in findings)
     return [one.message for one in findings]
 
 
 @pytest.mark.parametrize("module", ["ipmi_watchdog", '"ipmi_watchdog"'])
 def test_the_kernels_own_in_the_place_of_another_is_named(module: str) -> None:
     assert told("pve01", f"Software Watchdog\nmodule {module}") == [
-        "pve01 is told to use the watchdog ipmi_watchdog, and uses the kernel's own"
+        "pve01 is configured for the hardware watchdog ipmi_watchdog, but uses softdog"
     ]
 
 

@@ -60,7 +60,9 @@ def test_a_group_is_made_and_then_its_guests_join_it(tmp_path: Path) -> None:
         "ha-manager set vm:101 --state started --group=web",
     ]
     assert members(stage) == {"100": "web", "101": "web", "102": ""}
-    assert [one.message for one in plan.report.findings] == ["group old loses vm:100: a guest has one group"]
+    assert [one.message for one in plan.report.findings] == [
+        "vm:100 will leave HA group old, because a resource can be in only one group"
+    ]
     assert [(one.guest, one.target) for one in plan.report.guests] == [(100, "pve03"), (101, "pve03")]
 
 
@@ -83,7 +85,7 @@ def test_removed_it_is_left_by_its_guests_first(tmp_path: Path) -> None:
 
 
 def test_each_release_says_what_it_has_instead(tmp_path: Path) -> None:
-    with pytest.raises(Refused, match="Proxmox VE 9 has rules in place of groups"):
+    with pytest.raises(Refused, match="Proxmox VE 9 has replaced HA groups with HA rules"):
         planned(cluster(tmp_path / "new").process("one"), add_group("web", prefer="pve01"))
     with pytest.raises(Refused, match="Proxmox VE 8 has groups, and no rules"):
         planned(old_cluster(tmp_path / "old").process("one"), add("web", guests="100", prefer="pve01"))
@@ -91,7 +93,7 @@ def test_each_release_says_what_it_has_instead(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("procedure", [change("web", strict=True), RemoveGroup("web")])
 def test_a_group_that_is_not_there(tmp_path: Path, procedure: Any) -> None:
-    with pytest.raises(UsageError, match="there is no group web"):
+    with pytest.raises(UsageError, match="HA group web does not exist"):
         planned(old_cluster(tmp_path).process("one"), procedure)
 
 

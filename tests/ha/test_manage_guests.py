@@ -90,7 +90,7 @@ def test_ignored_it_keeps_what_is_set_and_comes_back_as_it_runs(tmp_path: Path) 
 def test_what_shuts_a_guest_down_says_so(tmp_path: Path) -> None:
     plan = planned(staged(tmp_path).process("one"), SetGuests("102", state="stopped")).report
 
-    assert [one.message for one in plan.findings] == ["HA shuts down vm:102 web; HA stops a VM by force after 60 s"]
+    assert [one.message for one in plan.findings] == ["HA will shut down vm:102 web; HA stops a VM by force after 60 s"]
 
 
 def test_an_option_that_is_as_usual_again_is_taken_away(tmp_path: Path) -> None:
@@ -129,8 +129,8 @@ def test_first_it_leaves_its_rules_and_one_that_is_left_with_too_few_goes(tmp_pa
     assert runs.start(plan, process.site(), RUN).state is RunState.DONE
 
     assert [one.message for one in plan.report.findings] == [
-        "rule apart loses vm:102, and is removed: too few are left",
-        "rule pin loses vm:102",
+        "vm:102 will be removed from HA rule apart; the rule will be deleted because too few resources remain",
+        "vm:102 will be removed from HA rule pin",
     ]
     assert asked(stage) == [
         "ha-manager rules remove apart",
@@ -147,7 +147,7 @@ def test_a_rule_that_proxmox_ve_takes_no_change_of_stays(tmp_path: Path) -> None
 
     plan = planned(stage.process("one"), RemoveGuests("102")).report
 
-    assert plan.findings[1].message == "rule pin, which HA does not follow, cannot be changed and goes on naming vm:102"
+    assert plan.findings[1].message == "HA rule pin has a conflict and cannot be changed, so it will still list vm:102"
     assert [one.id for one in plan.steps] == ["rule/apart", "ha.remove"]
 
 
@@ -182,7 +182,7 @@ def test_while_ha_is_disarmed_nothing_is_ordered(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("procedure", [SetGuests("100", state="stopped"), DisableGuests("100"), EnableGuests("100")])
 def test_what_is_not_under_ha_has_no_settings(tmp_path: Path, procedure: Any) -> None:
-    with pytest.raises(UsageError, match="100 is not under HA"):
+    with pytest.raises(UsageError, match="100 is not an HA resource"):
         planned(staged(tmp_path).process("one"), procedure)
 
 
@@ -200,7 +200,7 @@ def test_failback_is_a_matter_of_groups_up_to_version_8(tmp_path: Path) -> None:
     for node in stage.world.nodes.values():
         node.version = "8.4.14"
 
-    with pytest.raises(Refused, match="Proxmox VE 8 knows failback of groups alone"):
+    with pytest.raises(Refused, match="Proxmox VE 8 supports failback only for HA groups"):
         planned(stage.process("one"), AddGuests("100", options=(("failback", "0"),)))
 
 

@@ -105,7 +105,7 @@ def test_the_guests_that_ha_moves_for_it_are_shown_before(tmp_path: Path) -> Non
     moves = [(one.guest, one.source, one.target) for one in plan.guests]
     assert moves == [(100, "pve01", "pve03"), (101, "pve01", "pve02")]
     assert [one.title for one in plan.steps] == [
-        "make rule db-apart: keep vm:100, vm:101 apart",
+        "create HA rule db-apart: keep vm:100, vm:101 apart",
         "verify that 2 guests are running",
     ]
 
@@ -131,7 +131,7 @@ def test_what_proxmox_ve_would_store_and_ignore_is_refused(tmp_path: Path) -> No
 
     assert plan.refusals == ("HAV-E-0036:apart",)
     assert not plan.findings[0].acceptable
-    assert plan.findings[0].evidence[-1] == "all nodes alike: fab ha.set-rule pin --prefer pve01/pve02"
+    assert plan.findings[0].evidence[-1] == "give all nodes equal priority: fab ha.set-rule pin --prefer pve01/pve02"
 
 
 def test_a_conflict_of_others_that_was_there_before_is_no_obstacle(tmp_path: Path) -> None:
@@ -186,15 +186,15 @@ def test_a_rule_that_is_so_already_is_left_alone(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("procedure", "message"),
     [
-        (add("web", guests="103", prefer="pve01"), "not under HA: 103"),
+        (add("web", guests="103", prefer="pve01"), "not HA resources: 103"),
         (add("web", guests="100", prefer="pve09"), "the cluster has no node pve09"),
-        (add("web", guests="100", avoid="pve01,pve02,pve03"), "no node would be left"),
-        (add("old", guests="100", prefer="pve01"), "there is a rule old"),
-        (change("web", off=True), "there is no rule web"),
-        (RemoveRule("web"), "there is no rule web"),
-        (change("old", prefer="pve01"), "rule old is about guests among themselves"),
-        (change("old", strict=True), "it is always strict"),
-        (change("old", drop_guests="101,102"), "rule old would have no guests"),
+        (add("web", guests="100", avoid="pve01,pve02,pve03"), "--avoid excludes every node"),
+        (add("old", guests="100", prefer="pve01"), "HA rule old already exists"),
+        (change("web", off=True), "HA rule web does not exist"),
+        (RemoveRule("web"), "HA rule web does not exist"),
+        (change("old", prefer="pve01"), "rule old is a resource affinity rule and cannot list nodes"),
+        (change("old", strict=True), "which is always strict"),
+        (change("old", drop_guests="101,102"), "rule old would have no resources left"),
     ],
 )
 def test_what_cannot_be_meant_is_said(tmp_path: Path, procedure: Any, message: str) -> None:
@@ -208,10 +208,10 @@ def test_what_cannot_be_meant_is_said(tmp_path: Path, procedure: Any, message: s
 @pytest.mark.parametrize(
     ("words", "message"),
     [
-        ({"guests": "100"}, "the rule says nothing yet"),
-        ({"together": True}, "--guests says which"),
-        ({"guests": "100", "together": True, "apart": True}, "--together and --apart exclude each other"),
-        ({"guests": "100", "prefer": "pve01,"}, "a name is missing"),
+        ({"guests": "100"}, "has no node affinity or resource affinity"),
+        ({"together": True}, "the HA rule has no resources"),
+        ({"guests": "100", "together": True, "apart": True}, "--together and --apart cannot be combined"),
+        ({"guests": "100", "prefer": "pve01,"}, "contains an empty node name"),
     ],
 )
 def test_a_command_line_that_says_too_little_or_too_much(words: dict[str, Any], message: str) -> None:
@@ -231,7 +231,7 @@ def test_beside_an_old_node_nothing_is_changed_and_it_is_named(tmp_path: Path) -
     stage = cluster(tmp_path)
     stage.world["pve02"].version = "8.4.14"
 
-    with pytest.raises(Refused, match="still on Proxmox VE 8: pve02"):
+    with pytest.raises(Refused, match="Proxmox VE 8 still runs on pve02"):
         planned(stage.process("one"), add("web", guests="100", prefer="pve01"))
 
 
@@ -239,7 +239,7 @@ def test_until_the_groups_are_rules_nothing_is_changed(tmp_path: Path) -> None:
     stage = cluster(tmp_path)
     ha(stage).group("old", "pve01")
 
-    with pytest.raises(Refused, match="groups are not migrated to rules yet: old"):
+    with pytest.raises(Refused, match="until these HA groups are migrated to rules: old"):
         planned(stage.process("one"), add("web", guests="100", prefer="pve01"))
 
 

@@ -100,7 +100,7 @@ def test_a_running_guest_in_error_runs_on_with_all_that_is_set_for_it(tmp_path: 
 def test_restarted_it_is_seen_off_before_it_is_started(tmp_path: Path) -> None:
     stage = given_up(tmp_path)
 
-    assert [one.message for one in plan(stage, "restart").findings] == ["HA shuts down vm:100 web"]
+    assert [one.message for one in plan(stage, "restart").findings] == ["HA will shut down vm:100 web"]
     report = go(stage.process("one"), "restart")
 
     assert report.state is RunState.DONE, report.steps
@@ -114,7 +114,7 @@ def test_stopped_it_stays_off_to_be_mended(tmp_path: Path) -> None:
 
     assert report.state is RunState.DONE, report.steps
     assert (service(stage)["state"], stage.world["pve02"].vms[100]) == ("stopped", "stopped")
-    assert report.next == ("once it is mended: fab ha.set 100 --state started",)
+    assert report.next == ("When the cause is fixed, start the guest: fab ha.set 100 --state started",)
 
 
 def test_the_cause_is_told_and_keeps_it_from_being_started_in_vain(tmp_path: Path) -> None:
@@ -123,8 +123,8 @@ def test_the_cause_is_told_and_keeps_it_from_being_started_in_vain(tmp_path: Pat
     _, why = looked_at(stage)
 
     assert why == [
-        "it is locked (backup), and does not start so: fab snapshot.unlock 100",
-        "it did not start on pve02",
+        "the guest is locked (backup) and cannot start; unlock it: fab snapshot.unlock 100",
+        "the guest failed to start on pve02",
     ]
     assert "100 is locked (backup)" in plan(stage, "restart").refusals[0]
 
@@ -133,7 +133,7 @@ def test_one_that_was_moved_by_hand_comes_back_where_it_is(tmp_path: Path) -> No
     stage = given_up(tmp_path, status="stopped", on="pve03")
 
     known, why = looked_at(stage)
-    assert why[0] == "its configuration is on pve03, and HA looks for it on pve02"
+    assert why[0] == "the guest's configuration is on pve03, but the CRM expects the guest on pve02"
     assert list(known) == ["restart", "remove"]
 
     assert go(stage.process("one"), "restart").state is RunState.DONE
@@ -153,10 +153,14 @@ def test_a_guest_that_nobody_sees_is_not_started_by_ha_a_second_time(tmp_path: P
 @pytest.mark.parametrize(
     ("apart", "why", "order"),
     [
-        (False, "it may be on pve02 alone", "ha-manager rules set node-affinity license --delete strict"),
+        (
+            False,
+            "a strict HA rule or group allows only pve02",
+            "ha-manager rules set node-affinity license --delete strict",
+        ),
         (
             True,
-            "it is kept apart: vm:101 is on pve01, vm:102 is on pve03",
+            "a resource affinity rule keeps vm:100 apart from vm:101 on pve01, vm:102 on pve03",
             "ha-manager rules set resource-affinity apart --disable=1",
         ),
     ],
@@ -166,8 +170,8 @@ def test_the_rule_that_keeps_it_off_is_widened(tmp_path: Path, apart: bool, why:
 
     known, reason = looked_at(stage)
 
-    assert reason == ["pve02 was fenced", f"no node may take it: {why}"]
-    assert known["widen"].costs.startswith("it runs on pve0")
+    assert reason == ["pve02 was fenced", f"no recovery node is available: {why}"]
+    assert known["widen"].costs.startswith("vm:100 starts on pve0")
     assert [step.commands for step in plan(stage, "widen").steps] == [(f"pve01: {order}",), ()]
 
 
@@ -180,8 +184,8 @@ def test_the_node_that_has_its_copy_is_the_one_that_comes_to_the_rule(tmp_path: 
     known, _ = looked_at(stage)
 
     assert known["widen"].costs == (
-        "it runs on pve03, without what it wrote on pve02 since its last copy; "
-        "the rules stay so until you change them back"
+        "vm:100 starts on pve03 from its replica and loses the unreplicated data on pve02; "
+        "the rule change stays until you revert it"
     )
     order = "pve01: ha-manager rules set node-affinity license --nodes=pve02,pve03"
     assert [step.commands for step in plan(stage, "widen").steps] == [(order,), ()]
@@ -198,7 +202,7 @@ def test_a_guest_that_still_runs_on_its_fenced_node_is_not_started_again(tmp_pat
     stage.world["pve02"].unreachable = None
 
     assert "widen" not in looked_at(stage)[0]
-    assert not_running(stage.process("gate").site().observe(READS), vmid=100).why == "100 runs on pve02"
+    assert not_running(stage.process("gate").site().observe(READS), vmid=100).why == "guest 100 is running on pve02"
 
 
 def test_where_ha_deals_with_it_nothing_is_done(tmp_path: Path) -> None:
@@ -207,7 +211,7 @@ def test_where_ha_deals_with_it_nothing_is_done(tmp_path: Path) -> None:
     procedure = RecoverGuest("101", "keep")
     facts = stage.process("one").site().observe(procedure.reads)
 
-    assert planning.plan(procedure, facts, ()).report.idle == "vm:101 web is in neither error nor recovery"
+    assert planning.plan(procedure, facts, ()).report.idle == "HA resource vm:101 web is not in error or recovery state"
 
 
 def test_the_command_shows_every_way_and_goes_one(tmp_path: Path) -> None:
@@ -221,9 +225,9 @@ def test_the_command_shows_every_way_and_goes_one(tmp_path: Path) -> None:
     present(shown, out=out, width=80)
     assert "fab ha.recover 100 --way keep" in out.getvalue()
 
-    with pytest.raises(Refused, match="no way is chosen"):
+    with pytest.raises(Refused, match="no recovery option was chosen"):
         recover(fleet, "100", way="", options=ChangeOptions())
-    with pytest.raises(UsageError, match="widen is no way out"):
+    with pytest.raises(UsageError, match="widen is not a recovery option"):
         recover(fleet, "100", way="widen", options=ChangeOptions())
     done = recover(fleet, "100", way="remove", options=ChangeOptions(yes=True, as_json=True))
     assert isinstance(done, RunReport)
@@ -238,9 +242,9 @@ def test_on_a_terminal_it_asks_and_enter_changes_nothing(
     object.__setattr__(fleet.environment, "interactive", True)
 
     monkeypatch.setattr("sys.stdin", io.StringIO("\n"))
-    with pytest.raises(Refused, match="no way was chosen"):
+    with pytest.raises(Refused, match="no recovery option was chosen"):
         recover(fleet, "100", way="", options=ChangeOptions())
-    assert "Which way (keep, restart, stop, remove; Enter: none)?" in capsys.readouterr().err
+    assert "Recovery option (keep, restart, stop, remove; Enter cancels):" in capsys.readouterr().err
 
     monkeypatch.setattr("sys.stdin", io.StringIO("keep\ny\n"))
     done = recover(fleet, "100", way="", options=ChangeOptions(as_json=True))
@@ -285,7 +289,7 @@ def test_each_gate_of_it_is_needed(tmp_path: Path) -> None:
     for at, (spoil, why) in enumerate(
         (
             (lambda world: world.ha.manager.update(disarm={"mode": "freeze", "state": "disarmed"}), "HA is disarmed"),
-            (lambda world: setattr(world.ha, "manager_age", 90), "no HA manager reports"),
+            (lambda world: setattr(world.ha, "manager_age", 90), "no CRM master is active"),
         )
     ):
         for way in ("keep", "restart", "stop"):

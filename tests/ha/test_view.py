@@ -46,45 +46,49 @@ def troubled() -> HaWorld:
 def test_the_dashboard_at_80_columns(monkeypatch: pytest.MonkeyPatch) -> None:
     assert before_next(text(ha_report(troubled().ha_facts()), monkeypatch)) == (
         """\
-CRITICAL  lab: vm:200 is in error on pve02, and 1 more
+CRITICAL  lab: HA resource vm:200 is in error state on pve02, and 1 more
 
 Quorum         yes (3 of 3 votes, 2 needed)
 HA             armed
-Manager        pve01, active, 4s ago
-Guests         6: 4 started, 1 error, 1 migrate
+CRM master     pve01 (active, 4s ago)
+Resources      6: 4 started, 1 error, 1 migrate
 Placement      4 satisfied, 1 best effort
-Last failover  vm:104 pve02 -> pve01, 2026-11-18T08:20:00Z
-Node shutdown  migrate: guests are moved away first; placement basic
-Read           3 of 3 nodes, 2026-11-21T03:21:04Z; files as on pve01
+Last failover  vm:104 pve02 -> pve01, 2026-11-18 08:20:00 UTC
+Options        shutdown policy: migrate; scheduler: basic
+Read           3 of 3 nodes, 2026-11-21 03:21:04 UTC; HA status from pve01
 
-GUEST    STATE    NODE            WANTED   PLACE        RULES         MOVES
-vm:100   started  pve01           started  satisfied    web-together      1
-vm:104   started  pve01           started  satisfied    db-separate       3
-vm:105   started  pve02           started  satisfied    db-separate       1
-vm:200   error    pve02           started  -            -                 1
-vm:201   migrate  pve02 -> pve03  started  best effort  prefer-pve03      1
-ct:1001  started  pve01           started  satisfied    web-together      1
+RESOURCE  STATE    NODE            REQUESTED  PLACEMENT    RULES
+vm:100    started  pve01           started    satisfied    web-together
+vm:104    started  pve01           started    satisfied    db-separate
+vm:105    started  pve02           started    satisfied    db-separate
+vm:200    error    pve02           started    -            -
+vm:201    migrate  pve02 -> pve03  started    best effort  prefer-pve03
+ct:1001   started  pve01           started    satisfied    web-together
 
-RULE          SAYS                       VERDICT      TYPE
-db-separate   vm:104 vm:105 apart        satisfied    resource-affinity
-web-together  vm:100 ct:1001 together    satisfied    resource-affinity
-prefer-pve03  vm:201 on pve03:2 pve01:1  best effort  node-affinity
-prefer-pve03: vm:201 on pve02 is moving to pve03
+RULE          DEFINITION                            PLACEMENT
+db-separate   vm:104 vm:105 apart                   satisfied
+web-together  vm:100 ct:1001 together               satisfied
+prefer-pve03  vm:201 preferably on pve03:2 pve01:1  best effort
+prefer-pve03: vm:201 on pve02 is migrating to pve03
 
-NODE   STATUS       AGENT             REPORTED  MAINTENANCE  GUESTS  WATCHDOG
-pve01  online       active            3s ago    no                3  armed
-pve02  online       active            3s ago    no                3  armed
-pve03  maintenance  maintenance mode  3s ago    draining          0  released
+NODE   STATUS       LRM               UPDATED  MAINTENANCE  RESOURCES  WATCHDOG
+pve01  online       active            3s ago   no                   3  armed
+pve02  online       active            3s ago   no                   3  armed
+pve03  maintenance  maintenance mode  3s ago   draining             0  released
 
-not shown: RESTARTS, FAILBACK, COMMENT, DRIVER, DAEMONS; --wide shows all
+hidden columns: MAX RESTART, MAX RELOCATE, FAILBACK, COMMENT, TYPE, DRIVER,
+                SERVICES; --wide shows all
 
 1 critical finding, 1 warning
-CRITICAL  vm:200 is in error on pve02  [HAV-E-0003]
-          fix: To disable it shuts it down, where it still runs. Why HA gave it
-          up, and the ways out: fab ha.recover 200
-WARNING   pve03: maintenance, not drained yet  [HAV-W-0009]
-          active guests of HA: 1
-          fix: When the work is done: fab node.undrain pve03
+CRITICAL  HA resource vm:200 is in error state on pve02  [HAV-E-0003]
+          fix: Setting the resource to disabled clears the error, but shuts the
+          guest down if it is still running. Show the cause and the recovery
+          options:
+            fab ha.recover 200
+WARNING   pve03 is in maintenance mode, but is not drained yet  [HAV-W-0009]
+          active HA resources: 1
+          fix: When the maintenance is finished, return the node to service:
+            fab node.undrain pve03
 """
     )
 
@@ -107,6 +111,7 @@ def test_a_wide_terminal_shows_the_rest(monkeypatch: pytest.MonkeyPatch) -> None
     assert "Web server principal" in printed
     assert "Software Watchdog" in printed
     assert "node-affinity" in printed
+    assert "MAX RESTART  MAX RELOCATE" in printed
 
 
 def test_rules_say_for_each_guest_why(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -116,7 +121,7 @@ def test_rules_say_for_each_guest_why(monkeypatch: pytest.MonkeyPatch) -> None:
     printed = text(ha_rules_report(world.ha_facts()), monkeypatch)
 
     assert "license       vm:105 only on pve01" in printed
-    assert "vm:105   pve02           license       violated     may be on pve01 only" in printed
+    assert "vm:105    pve02           license       violated     is restricted to pve01" in printed
 
 
 def test_groups_of_an_older_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -130,16 +135,16 @@ def test_groups_of_an_older_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
 
     assert printed == (
         """\
-OK  lab: 3 of 3 nodes, nothing wrong with HA groups
+OK  lab: 3 of 3 nodes, no problems found with HA groups
 
-GROUP     NODES            RESTRICTED  FAILBACK  GUESTS  VERDICT
-database  pve03:2 pve02:1  yes         no             1  best effort
+GROUP     NODES            RESTRICTED  FAILBACK  RESOURCES  PLACEMENT
+database  pve03:2 pve02:1  yes         no                1  best effort
 
-GUEST   NODE   GROUP     VERDICT
-vm:104  pve02  database  best effort
-        prefers pve03, available, but failback is off
+RESOURCE  NODE   GROUP     PLACEMENT
+vm:104    pve02  database  best effort
+          prefers pve03, which is available, but failback is disabled
 
-Nothing wrong was found.
+No problems found.
 """
     )
 
@@ -154,25 +159,25 @@ def test_no_groups_points_to_rules_where_there_are_rules(monkeypatch: pytest.Mon
 
     for node in world.nodes.values():
         node.pmxcfs = "stopped"
-    assert "No copy of the HA groups was read." in text(ha_groups_report(world.ha_facts()), monkeypatch)
-    assert "No copy of the HA rules was read." in text(ha_rules_report(world.ha_facts()), monkeypatch)
+    assert "The HA groups could not be read on any node." in text(ha_groups_report(world.ha_facts()), monkeypatch)
+    assert "The HA rules could not be read on any node." in text(ha_rules_report(world.ha_facts()), monkeypatch)
 
 
-def test_what_was_not_seen_is_a_question_mark(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_values_that_could_not_be_read_are_shown_as_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
     world = troubled()
     for name in world.nodes:
         world[name].overrides["ha-journal"] = (124, "", "")
     printed = text(ha_report(world.ha_facts(here="pve01")), monkeypatch)
 
-    assert "Last failover  ?" in printed
-    assert "pve02  online       active            3s ago    no                3  ?" in printed
-    assert "View           of pve01 alone" in printed
+    assert "Last failover  unknown" in printed
+    assert "pve02  online       active            3s ago   no                   3  ?" in printed
+    assert "View           from pve01 only" in printed
 
     for node in world.nodes.values():
         node.pmxcfs = "stopped"
     unseen = text(ha_report(world.ha_facts()), monkeypatch)
-    assert "HA             unknown: no node could say" in unseen
-    assert "Guests         not seen" in unseen
+    assert "HA             unknown (could not be read on any node)" in unseen
+    assert "Resources      unknown" in unseen
 
 
 def line(world: HaWorld) -> str:
@@ -182,13 +187,13 @@ def line(world: HaWorld) -> str:
 
 def test_ha_in_one_line() -> None:
     assert line(HaWorld(3)) == "never used"
-    assert line(troubled()) == "armed, manager pve01, active, 4s ago, 6 guests: 4 started, 1 error, 1 migrate"
+    assert line(troubled()) == "armed, master pve01 (active, 4s ago), 6 resources: 4 started, 1 error, 1 migrate"
 
     world = troubled()
     world.ha.manager["disarm"] = {"mode": "freeze", "state": "disarmed"}
     world.node_affinity("license", "vm:105", "pve01", strict=True)
-    assert line(world).startswith("DISARMED (guests: freeze), manager pve01, active")
-    assert line(world).endswith(", 1 against a rule")
+    assert line(world).startswith("DISARMED (resource mode: freeze), master pve01 (active")
+    assert line(world).endswith(", 1 violating a rule")
 
 
 def test_json_is_one_document_with_every_key_and_null_for_the_unknown() -> None:
@@ -207,7 +212,7 @@ def test_json_is_one_document_with_every_key_and_null_for_the_unknown() -> None:
             "name": "prefer-pve03",
             "kind": "node-affinity",
             "verdict": "best-effort",
-            "reason": "is moving to pve03",
+            "reason": "is migrating to pve03",
         }
     ]
 

@@ -60,9 +60,9 @@ def test_a_lost_nodes_guests_are_started_again_and_those_beside_ha_are_not() -> 
         102: (Fate.LEFT, None),
         103: (Fate.STAYS, "pve02"),
     }
-    assert next(one.why for one in report.guests if one.vmid == 102) == "fab guest.failover pve01"
+    assert next(one.why for one in report.guests if one.vmid == 102) == "fail over with fab guest.failover pve01"
     assert report.exit_code is ExitCode.OK
-    assert "does not look at memory" in report.estimate[1]
+    assert "ignores memory" in report.estimate[1]
 
 
 def test_from_a_drained_node_they_move_and_those_beside_ha_stay() -> None:
@@ -75,7 +75,7 @@ def test_from_a_drained_node_they_move_and_those_beside_ha_stay() -> None:
 def test_a_rule_moves_those_that_it_is_about() -> None:
     report = asked(cluster(), guests="100", prefer="pve02")
 
-    assert report.rule == "vm:100 on pve02"
+    assert report.rule == "run vm:100 preferably on pve02"
     assert {vmid for vmid, (fate, _) in fates(report).items() if fate is Fate.MOVES} == {100}
 
 
@@ -91,8 +91,8 @@ def test_a_rule_that_would_not_be_followed_is_critical() -> None:
 @pytest.mark.parametrize(
     ("disk", "why"),
     [
-        ("hostpci0: 0000:01:00.0\n", "hostpci0 is a device of its own node"),
-        ("scsi1: local-zfs:vm-100-disk-1,size=4G\n", "pve03 has no copy of its disks"),
+        ("hostpci0: 0000:01:00.0\n", "hostpci0 is a passed-through host device"),
+        ("scsi1: local-zfs:vm-100-disk-1,size=4G\n", "pve03 has no replica of the guest's disks"),
     ],
 )
 def test_what_a_guest_needs_of_its_own_node_keeps_it_down(disk: str, why: str) -> None:
@@ -103,7 +103,7 @@ def test_what_a_guest_needs_of_its_own_node_keeps_it_down(disk: str, why: str) -
 
     (stuck,) = [one for one in report.guests if one.fate is Fate.STUCK]
     assert (stuck.vmid, stuck.target, stuck.why) == (100, None, why)
-    assert [one.message for one in report.findings] == ["HA would have no node for vm:100"]
+    assert [one.message for one in report.findings] == ["HA would find no suitable node for vm:100"]
 
 
 def test_a_copy_on_the_node_that_ha_chooses_will_do() -> None:
@@ -137,7 +137,7 @@ def test_without_quorum_now_no_node_is_drained() -> None:
     world.kill("pve02")
     world.kill("pve03")
 
-    assert "there is no quorum" in [one.message for one in asked(world, drained="pve01").findings]
+    assert "the cluster is not quorate" in [one.message for one in asked(world, drained="pve01").findings]
 
 
 def test_where_ha_was_not_read_nothing_is_foretold() -> None:
@@ -145,13 +145,13 @@ def test_where_ha_was_not_read_nothing_is_foretold() -> None:
     for node in world.nodes.values():
         node.overrides["ha-files"] = (3, "", "cannot be read")
 
-    with pytest.raises(Refused, match="was not read"):
+    with pytest.raises(Refused, match="could not be read"):
         asked(world, lost="pve01")
 
 
 @pytest.mark.parametrize(
     ("scheduling", "said"),
-    [("static", "by the memory and processors"), ("dynamic", "which nobody can foretell")],
+    [("static", "compares the configured memory and CPUs"), ("dynamic", "which cannot be predicted")],
 )
 def test_how_nodes_are_compared_is_said(scheduling: str, said: str) -> None:
     world = cluster()
@@ -183,8 +183,8 @@ def test_its_text_fits_and_tells_the_others_in_a_line() -> None:
 
     lines = out.getvalue().splitlines()
     assert max(map(len, lines)) <= 80
-    assert "1 other guest under HA would stay." in lines
-    assert any(line.split() == ["vm:100", "vm100", "pve01", "pve03", "is", "started", "again"] for line in lines)
+    assert "1 other HA resource would not move." in lines
+    assert any(line.split() == ["vm:100", "vm100", "pve01", "pve03", "recovered", "by", "HA"] for line in lines)
 
 
 def test_the_forecast_grows_linearly_with_the_guests() -> None:

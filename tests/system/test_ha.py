@@ -197,7 +197,7 @@ def test_a_dead_nodes_guests_are_told_of_until_they_run_elsewhere(operator: Oper
     places = {row["sid"]: row["node"] for row in recovered.document["services"]}
     # One that would be stuck has no target: its reason names the node that the manager chooses all the same.
     assert places == {
-        row["sid"]: row["target"] or row["why"].removesuffix(" has no copy of its disks")
+        row["sid"]: row["target"] or row["why"].removesuffix(" has no replica of the guest's disks")
         for row in foretold
         if row["under_ha"]
     }

@@ -50,11 +50,11 @@ def test_a_guest_that_could_not_start_is_mended_and_started_anew(operator: Opera
     assert lab.exec("pve01", ["ha-manager", "set", "ct:105", "--state", "started"])[0] == 0
     wait_for(operator, "error")
     found = operator.fab("ha.status", "--json").document["findings"]
-    assert [one["fix"].rpartition(": ")[2] for one in found if one["code"] == "HAV-E-0003"] == ["fab ha.recover 105"]
+    assert [one["commands"][-1] for one in found if one["code"] == "HAV-E-0003"] == ["fab ha.recover 105"]
 
     shown = fab("ha.recover", "105", "--plan", "--json").document
     assert [way["name"] for way in shown["ways"]] == ["restart", "stop", "remove"]
-    assert "it is locked (backup)" in shown["reasons"][0]
+    assert "the guest is locked (backup)" in shown["reasons"][0]
     fab("ha.recover", "105", "--way", "restart", "--yes", code=3)
 
     assert lab.exec("pve03", ["pct", "unlock", "105"])[0] == 0
@@ -91,6 +91,6 @@ def test_the_wizard_puts_guests_under_ha_by_the_commands_that_it_shows(fab: Fab,
     assert [one["node"] for one in planned["losses"]] == ["pve01", "pve02", "pve03"]
 
     fab("ha.wizard", "--answers", str(answers), "--yes")
-    assert "there is nothing to do" in fab("ha.wizard", "--answers", str(answers)).out
+    assert "There are no commands to run" in fab("ha.wizard", "--answers", str(answers)).out
 
     fab("ha.remove", "105", "--yes")

@@ -16,7 +16,7 @@ def test_a_node_comes_back_into_its_cluster(operator: Operator, lab: Lab) -> Non
     assert (ran.exit, ran.document["outcome"], lab.bmc("pve02")) == (0, "on", "on")
     assert operator.until().exit == 0
     _, journal, _ = lab.exec("pve01", ["journalctl", "-t", "pvefleet", "--no-pager", "-q"])
-    assert b"switching pve02 on by its BMC" in journal
+    assert b"powering on pve02 through its BMC" in journal
 
 
 def test_after_forced_quorum_it_stays_off_until_its_network_is_stated_unplugged(operator: Operator, lab: Lab) -> None:

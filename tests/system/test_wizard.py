@@ -90,19 +90,19 @@ def test_a_qdevice_on_one_of_the_nodes_is_refused_before_anything_is_changed(bla
 
 def test_three_nodes_become_a_cluster(blank: Lab, tmp_path: Path) -> None:
     operator = Operator(blank.hosts_toml)
-    answers = {"Quels nœuds": "pve01,pve02,pve03", "Quel nœud le crée": ""}
-    answers |= {"Sur combien de réseaux": "", "Lesquelles sont fausses": "", "Faire tout cela ?": "oui"}
+    answers = {"Quels nœuds": "pve01,pve02,pve03", "Sur quel nœud faut-il créer": ""}
+    answers |= {"Combien de liens": "", "Saisissez vos corrections": "", "Exécuter ces commandes ?": "oui"}
 
     code, shown = converse(operator, tmp_path, answers, "cluster.wizard", "--language", "fr")
 
     assert code == 0, shown
-    assert "[x] aucun reste d'un autre cluster" in shown
+    assert "[x] aucun nœud ne conserve la configuration d'un autre cluster" in shown
     assert operator.status().document["quorum"]["total"] == 3
 
     file = tmp_path / "answers.toml"
     file.write_text('nodes = ["pve01", "pve02", "pve03"]\n')
     again = operator.fab("cluster.wizard", "--answers", str(file), PVEFLEET_STATE=str(tmp_path))
-    assert (again.exit, "there is nothing to do" in again.out) == (0, True), again.err
+    assert (again.exit, "There is nothing to do" in again.out) == (0, True), again.err
 
 
 @pytest.mark.timeout(900)

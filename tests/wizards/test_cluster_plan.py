@@ -76,10 +76,10 @@ def test_a_qdevice_makes_way_for_those_who_join_and_is_not_asked_for_again() -> 
 @pytest.mark.parametrize(
     ("answers", "said"),
     [
-        (Answers(("pve09",), "pve09"), "pve09 cannot be in the cluster prod"),
-        (Answers(()), "no node is named"),
-        (Answers(("pve01",), "pve02"), "pve02 cannot begin the cluster"),
-        (Answers(("pve01",)), "no node named that begins it"),
+        (Answers(("pve09",), "pve09"), "pve09 is not a member of cluster prod"),
+        (Answers(()), "no nodes were specified"),
+        (Answers(("pve01",), "pve02"), "cannot create the cluster on pve02"),
+        (Answers(("pve01",)), "no node was chosen to create it on"),
     ],
 )
 def test_answers_that_do_not_fit(answers: Answers, said: str) -> None:

@@ -75,7 +75,7 @@ def test_a_risk_that_a_later_stage_would_refuse_for_stops_it_before_the_first(
     assert [one.outcome for one in report.stages] == [StageOutcome.WOULD] * 2
     shown = io.StringIO()
     print_wizard(report, Console(file=shown, width=200))
-    assert f"To take the risk: --accept {RISK}=REASON" in shown.getvalue()
+    assert f"To accept the risk, add: --accept {RISK}=REASON" in shown.getvalue()
 
 
 def test_one_that_is_accepted_does_not_and_every_stage_takes_what_is_about_it(
@@ -92,9 +92,13 @@ def test_one_that_is_accepted_does_not_and_every_stage_takes_what_is_about_it(
 @pytest.mark.parametrize(
     ("language", "links", "told"),
     [
-        ("en", 2, ["[x] a second link", "NODE   LINKS", "pve01  0: 10.77.0.1, 1: 10.78.0.1"]),
-        ("en", 1, ["[ ] a second link", "NODE   LINKS", "pve01  0: 10.77.0.1", "corosync has a single link"]),
-        ("fr", 1, ["[ ] un second lien", "NŒUD   LIENS", "pve01  0: 10.77.0.1", "un seul lien corosync", "à faire"]),
+        ("en", 2, ["[x] corosync has a redundant link", "NODE   LINKS", "pve01  0: 10.77.0.1, 1: 10.78.0.1"]),
+        (
+            "en",
+            1,
+            ["[ ] corosync has a redundant link", "NODE   LINKS", "pve01  0: 10.77.0.1", "corosync has only one link"],
+        ),
+        ("fr", 1, ["[ ] corosync dispose", "NŒUD   LIENS", "pve01  0: 10.77.0.1", "un seul lien corosync", "solution"]),
     ],
 )
 def test_the_plan_has_each_nodes_links_and_warns_of_a_single_one(
@@ -136,7 +140,7 @@ def test_the_networks_and_addresses_of_the_inventory_are_proposed(
 ) -> None:
     assert asked(ALL, ALL, ALL, ALL, ALL) == ["fab -H pve01 cluster.create lab", "fab -H pve02 cluster.join"]
     said = capsys.readouterr().err
-    assert "On how many networks do the nodes talk to one another? [2]" in said
+    assert "How many corosync links (networks) should the cluster use? [2]" in said
     assert "pve02:1=10.78.0.2" in said
 
 
@@ -154,7 +158,7 @@ def test_a_second_network_that_the_inventory_does_not_have_is_asked_for(
         "fab -H pve01 cluster.create lab --address pve01:0=10.77.0.1 --address pve01:1=10.78.0.1",
         "fab -H pve02 cluster.join --address pve02:0=10.79.0.2 --address pve02:1=10.78.0.2",
     ]
-    assert "Address of pve02 on link 1?" in capsys.readouterr().err
+    assert "IP address of pve02 on link 1?" in capsys.readouterr().err
 
 
 def test_each_question_is_explained_when_asked_and_a_wrong_answer_is_asked_again(
@@ -174,13 +178,13 @@ def test_each_question_is_explained_when_asked_and_a_wrong_answer_is_asked_again
         "fab -H pve01 cluster.join --address pve01:0=10.77.0.1 --address pve01:1=10.78.0.1",
     ]
     said = capsys.readouterr().err
-    assert (said.count("Usual: "), said.count("Example: ")) == (6, 6)
+    assert (said.count("Recommended: "), said.count("Example: ")) == (6, 6)
     for wrong in (
-        "pve07 is none of these: pve01, pve02.",
+        "pve07 is not a valid choice. Choose from: pve01, pve02.",
         "a number from 1 to 8",
-        "10.78 is no IP address",
-        "pve02 does not say NODE:LINK=IP",
-        "a-name is no IP address",
+        "10.78 is not a valid IP address",
+        "pve02 is not in the format NODE:LINK=IP",
+        "a-name is not a valid IP address",
     ):
         assert wrong in said
 
@@ -203,10 +207,10 @@ def test_only_a_yes_is_consent_and_what_is_neither_is_asked_again(
 @pytest.mark.parametrize(
     ("line", "says"),
     [
-        ('node = ["a"]', 'write in line 2: nodes = ["a"]'),
-        ('nodes = "pve01, pve02"', 'write in line 2: nodes = ["pve01", "pve02"]'),
-        ("qdevice = 192.0.2.9", 'write in line 2: qdevice = "192.0.2.9"'),
-        ('links = "2"', "write in line 2: links = 2"),
+        ('node = ["a"]', 'change line 2 to: nodes = ["a"]'),
+        ('nodes = "pve01, pve02"', 'change line 2 to: nodes = ["pve01", "pve02"]'),
+        ("qdevice = 192.0.2.9", 'change line 2 to: qdevice = "192.0.2.9"'),
+        ('links = "2"', "change line 2 to: links = 2"),
     ],
 )
 def test_a_mistake_in_a_file_of_answers_is_shown_with_the_right_line(tmp_path: Path, line: str, says: str) -> None:
@@ -243,7 +247,7 @@ def test_what_no_link_can_be_is_refused(tmp_path: Path, line: str) -> None:
 
 
 def test_an_accept_that_is_about_nothing_is_an_error(lead: Callable[..., WizardReport]) -> None:
-    with pytest.raises(UsageError, match="matches nothing"):
+    with pytest.raises(UsageError, match="does not match any finding"):
         lead(f"{RISK}=a test", narrow=False, plan=True)
     # Only the join itself can find this one.
     assert lead("JOI-W-0002:pve01=a test", narrow=False, plan=True).exit_code is ExitCode.OK

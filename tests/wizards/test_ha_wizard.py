@@ -73,7 +73,7 @@ def test_answers_become_the_usual_commands(tmp_path: Path) -> None:
 
 def test_the_file_of_answers_in_the_documents_works(tmp_path: Path) -> None:
     page = (Path(__file__).parents[2] / "docs/ha.md").read_text()
-    (example,) = re.findall(r"```toml\n(# fab ha\.wizard --answers .*?)```", page, re.DOTALL)
+    (example,) = re.findall(r"```toml\n(# pvefleet ha\.wizard --answers .*?)```", page, re.DOTALL)
     world = cluster()
     world.vm(108, "pve01", f"tags: prod\n{SHARED.format(108)}", status="running")
 
@@ -103,7 +103,7 @@ def test_a_guest_that_no_other_node_can_run_is_told_of(tmp_path: Path) -> None:
     assert [(one.code, one.subject) for one in report.findings] == [("HAV-W-0034", "104"), ("HAV-W-0038", "lab")]
     assert {one.practice: one.well for one in report.practices if not one.well} == {"disks": False, "room": False}
     lost = next(one for one in report.losses if one.node == "pve01")
-    assert lost.down == ("vm:104: scsi0 is on local, not on ZFS",)
+    assert lost.down == ("vm:104: disk scsi0 is on local storage local, which is not ZFS",)
 
 
 def test_rules_that_contradict_one_another_are_refused_before_anything_is_done(tmp_path: Path) -> None:
@@ -115,11 +115,11 @@ def test_rules_that_contradict_one_another_are_refused_before_anything_is_done(t
 @pytest.mark.parametrize(
     ("text", "error"),
     [
-        ('guests = "104"\nshutdown = "later"', "shutdown is one of"),
-        ('guests = "104"\nrestarts = 99', "--max-restart takes a number"),
+        ('guests = "104"\nshutdown = "later"', "shutdown must be one of"),
+        ('guests = "104"\nrestarts = 99', "--max-restart must be a number"),
         ('guests = "104"\nprefer = ["pve09"]', "the cluster has no node pve09"),
-        ('guests = "104"\napart = ["104,106"]', "not under HA: 106"),
-        ('guests = "104"\napart = ["104"]', "104 alone"),
+        ('guests = "104"\napart = ["104,106"]', "not HA resources: 106"),
+        ('guests = "104"\napart = ["104"]', "but only 104 was given"),
         ('guest = "104"', "unknown key"),
     ],
 )
@@ -137,7 +137,7 @@ def test_version_8_has_groups_and_keeps_no_guests_apart(tmp_path: Path) -> None:
         "fab ha.add 104",
         "fab ha.add-group prefer-104 --guests 104 --prefer pve03",
     ]
-    with pytest.raises(Refused, match="keeps no guests together or apart"):
+    with pytest.raises(Refused, match="does not support resource affinity rules"):
         planned(world, tmp_path, PAIR)
 
 
@@ -186,7 +186,7 @@ def typed(monkeypatch: pytest.MonkeyPatch) -> Callable[..., HaWizardReport]:
 def test_enter_takes_those_that_run(typed: Callable[..., HaWizardReport], capsys: pytest.CaptureFixture[str]) -> None:
     assert commands(typed(ALL, ALL, ALL, ALL, ALL, ALL)) == ["fab ha.add 104,105"]
     said = capsys.readouterr().err
-    assert "Which guests are to be under HA? [104,105]" in said
+    assert "Which guests should HA manage? [104,105]" in said
     assert "107 vm107 (pve03, running, HA)" in said
 
 
@@ -212,15 +212,15 @@ def test_each_question_is_explained_and_a_wrong_answer_asked_again(
         "fab ha.add-rule prefer-104 --guests 104 --prefer pve03",
     ]
     said = capsys.readouterr().err
-    assert (said.count("Usual: "), said.count("Example: ")) == (7, 7)
+    assert (said.count("Recommended: "), said.count("Default: "), said.count("Example: ")) == (6, 1, 7)
     for wrong in (
-        "no guest 999",
+        "guest 999 does not exist",
         "Type y for yes",
         "a number from 0 to 10",
-        "104 alone",
-        "the HA manager would not follow together-105-106, apart-105-106",
+        "but only 104 was given",
+        "the CRM would ignore HA rules together-105-106, apart-105-106",
         "no node pve09",
-        "later is none of these",
+        "later is not a valid choice",
     ):
         assert wrong in said
 
@@ -230,14 +230,14 @@ def test_in_french_everything_but_commands_is_french(
 ) -> None:
     report = typed(ALL, ALL, ALL, ALL, ALL, ALL, language="fr")
 
-    assert "Quelles VM, quels conteneurs mettre sous HA ? [104,105]" in capsys.readouterr().err
+    assert "Quels invités la HA doit-elle gérer ? [104,105]" in capsys.readouterr().err
     out = io.StringIO()
     present(report, out=out, width=100)
     shown = out.getvalue()
     for text in (
-        "[x] un second lien",
-        "Si un nœud était perdu",
-        "mettre des VM et conteneurs sous HA",
+        "[x] corosync dispose d'un lien redondant",
+        "Résultat estimé en cas de panne d'un nœud",
+        "ajouter les invités comme ressources HA",
         "fab ha.add 104,105",
     ):
         assert text in shown

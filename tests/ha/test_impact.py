@@ -1,0 +1,62 @@
+"""The impact lines that HA procedures show next to the prompt."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pvefleet.engine import planning
+from pvefleet.ha import rules_command
+from pvefleet.ha.disarm import DisarmHa
+from pvefleet.ha.manage_guests import AddGuests, DisableGuests, RemoveGuests, SetGuests
+from pvefleet.ha.recover_guest import RecoverGuest
+from tests.support.ha_stage import HaCluster, staged
+
+CONF = "memory: 512\n"
+FORCED_STOP = "HA stops a VM by force after 60 s"
+UNPROTECTED = "no downtime; HA does not restart or recover vm:102"
+
+
+def cluster() -> HaCluster:
+    """100 runs and 101 is stopped outside HA. 102 and 103 are running HA resources; 104 runs in error state."""
+    world = HaCluster(3)
+    world.vm(100, "pve01", CONF, status="running")
+    world.vm(101, "pve01", CONF, status="stopped")
+    world.vm(102, "pve01", CONF, status="running")
+    world.ct(103, "pve01", CONF, status="running")
+    world.vm(104, "pve02", CONF, status="running")
+    world.add("vm:102", "pve01")
+    world.add("ct:103", "pve01")
+    world.add("vm:104", "pve02", state="error", running=False, exists=False)
+    return world
+
+
+@pytest.mark.parametrize(
+    ("procedure", "impact"),
+    [
+        (AddGuests("100,101"), ()),
+        (AddGuests("100,101", state="started"), ("HA starts vm:101",)),
+        (SetGuests("102", options=(("max_restart", "2"),)), ()),
+        (SetGuests("102", state="stopped"), ("HA shuts down vm:102; downtime lasts until the next start", FORCED_STOP)),
+        (DisableGuests("102"), (UNPROTECTED,)),
+        (RemoveGuests("102"), (UNPROTECTED,)),
+        (DisarmHa(), ("no downtime; HA does not restart or recover any guest until it is armed again",)),
+        (RecoverGuest("104", "keep"), ("no downtime; vm:104 has no HA protection for about 30 s",)),
+        (RecoverGuest("104", "restart"), ("HA restarts vm:104; expect a minute or more of downtime", FORCED_STOP)),
+        (
+            rules_command.add("web", rules_command.wish(guests="102,103", prefer="pve03")),
+            ("HA live-migrates vm:102 without downtime", "HA restarts ct:103 on another node, with a short downtime"),
+        ),
+    ],
+)
+def test_plan_names_the_guests_that_are_started_stopped_or_moved(
+    tmp_path: Path, procedure: Any, impact: tuple[str, ...]
+) -> None:
+    facts = staged(tmp_path, cluster()).process("plan").site().observe(procedure.reads)
+
+    plan = planning.plan(procedure, facts, ()).report
+
+    assert plan.steps
+    assert (plan.refusals, plan.impact) == ((), impact)
