@@ -96,8 +96,8 @@ def evidence(c, confirm="", reason=""):
 
     Shows which checks were run, from where, and which evidence is missing. Makes
     no changes. Evidence levels: E0 any sign of life; E1 no response from two
-    vantage points; E2 also, its watchdog was armed and 180 s have passed; E3 also,
-    you state that it is off; E4 also, its BMC reported power off twice.
+    vantage points; E2 adds an armed watchdog and 180 s of waiting; E3 adds your
+    statement that the node is off; E4 adds two BMC readings of power off.
     Exit codes: 0 confirmed down at the level that the policy requires, 4
     unresponsive but not confirmed down, 5 alive, 11 no other node reachable.
 
