@@ -37,7 +37,7 @@ def show(c, run=""):
 
 @fleet(names=("run",), pages=True)
 def report(c, run=""):
-    """Show the timeline of a run, with the quorum state.
+    """Show a run's timeline and quorum state.
 
     Shows when each step ran its pre-checks, started and finished, and the quorum
     state that corosync logged meanwhile. The default is the newest run.
@@ -55,12 +55,12 @@ def report(c, run=""):
     help={"yes": _YES, "confirm": "The confirmation text that the run needs, such as 'pve02 is off' or '3 done'."},
 )
 def resume(c, run="", yes=False, confirm=""):
-    """Resume an interrupted run, from any workstation.
+    """Resume an interrupted run.
 
-    Without a run ID, the newest open run is offered. A step that was in progress
-    is awaited first, and any earlier process of the run is locked out. If you had
-    stated that a node is powered off and it is still unreachable, you must
-    confirm this again.
+    Works from any workstation. Without a run ID, the newest open run is offered.
+    A step that was in progress is awaited first, and any earlier process of the
+    run is locked out. If you had stated that a node is powered off and it is
+    still unreachable, you must confirm this again.
     With the ID of a run that closed itself after a failure, the same change is
     planned again and needs a new confirmation.
     Exit codes: 0 done, 3 refused, 20 stopped again, 21 manual intervention

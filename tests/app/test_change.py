@@ -81,7 +81,7 @@ def test_where_all_is_so_already_nobody_is_asked(fleet: Fleet) -> None:
 
     assert isinstance(report, PlanReport)
     assert (report.steps, report.exit_code) == ((), 0)
-    assert report.idle == "corosync expects the votes of all nodes"
+    assert report.idle == "expected votes already equal the total of all nodes"
 
 
 def test_refusal_by_a_finding_states_its_message_once(

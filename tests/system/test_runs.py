@@ -206,5 +206,5 @@ def test_without_quorum_nothing_is_touched(operator: Operator, lab: Lab, tmp_pat
     ran = operator.fab("cluster.restart-corosync", "--yes", PVEFLEET_STATE=str(tmp_path))
 
     assert ran.exit == 3
-    assert "pve02 was not read" in ran.err
+    assert "pve02 could not be read" in ran.err
     assert starts(lab, "pve01") == before

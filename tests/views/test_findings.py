@@ -65,7 +65,7 @@ def test_four_that_say_different_things_are_shown_one_by_one() -> None:
 
 
 def test_more_of_a_kind_are_one_with_the_first_ones_names_and_words() -> None:
-    assert text(different(8), 120).startswith(
+    assert text(different(8), 140).startswith(
         f"""\
 8 warnings
 WARNING   {SIX_LINKS} and 2 more: corosync link has high latency  [LNK-W-0003]
@@ -109,7 +109,7 @@ def test_another_language_tells_what_is_the_same_as_one_as_well() -> None:
 
 
 def test_a_thousand_findings_of_a_kind_are_printed_in_a_few_lines() -> None:
-    printed = text(different(1000), 120)
+    printed = text(different(1000), 140)
 
     assert printed.startswith(
         f"1000 warnings\nWARNING   {SIX_LINKS} and 994 more: corosync link has high latency  [LNK-W-0003]\n"

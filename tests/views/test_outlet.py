@@ -99,7 +99,7 @@ def test_a_full_disk_and_a_closed_descriptor(
     assert "Traceback" not in err
     assert "Exception" not in err
     if said:
-        assert "hint: show the outcome of the run:\n        fab run.show 20261121-032104-0001" in err
+        assert "hint: show the outcome of the run:\n        pvefleet run.show 20261121-032104-0001" in err
 
 
 def test_a_state_folder_that_is_full_stops_no_run(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -221,7 +221,8 @@ def test_interrupted_while_the_result_is_shown_the_run_is_over_all_the_same(
     code, became, _ = told_run(tmp_path, as_json=False)
 
     assert (code, became) == (1, UNDISTURBED)
-    assert f"error: the result was not shown: interrupted\n  hint: fab run.show {RUN}" in capsys.readouterr().err
+    hint = f"  hint: show the outcome of the run:\n        fab run.show {RUN}"
+    assert f"error: cannot show the result: interrupted\n{hint}" in capsys.readouterr().err
 
 
 def test_characters_that_cannot_be_shown(tmp_path: Path) -> None:
