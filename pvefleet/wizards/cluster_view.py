@@ -11,7 +11,7 @@ from rich.text import Text
 from pvefleet.views.findings import print_findings
 from pvefleet.views.translation import _, translator
 from pvefleet.wizards.cluster_report import NodeLinks, StageKind, Topic, WizardReport
-from pvefleet.wizards.view import print_checklist, print_stages
+from pvefleet.wizards.view import has_run, print_checklist, print_stages
 
 _TOPICS = {
     Topic.VERSIONS: _("all nodes run the same Proxmox VE version"),
@@ -34,6 +34,9 @@ _KINDS = {
 def print_wizard(report: WizardReport, console: Console) -> None:
     """Print the checklist, the stages with what became of them, and what speaks against it."""
     say = translator(report.language)
+    if has_run(report.stages):
+        print_stages(report.stages, _KINDS, console, say)
+        return
     print_checklist(report.cluster, ((_TOPICS[one.topic], one.well) for one in report.checklist), console, say)
     if not report.stages:
         console.print(say(_("All nodes are already in the cluster. There is nothing to do.")))

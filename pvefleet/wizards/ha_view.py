@@ -10,8 +10,7 @@ from pvefleet.views.console import print_led
 from pvefleet.views.findings import Say, print_findings
 from pvefleet.views.translation import _, translator
 from pvefleet.wizards.ha_report import HaStageKind, HaWizardReport, Practice
-from pvefleet.wizards.report import StageOutcome
-from pvefleet.wizards.view import print_checklist, print_stages
+from pvefleet.wizards.view import has_run, print_checklist, print_stages
 
 _PRACTICES = {
     Practice.VOTES: _("quorum survives a node failure (three nodes, or two and a QDevice)"),
@@ -33,7 +32,10 @@ _KINDS = {
 def print_ha_wizard(report: HaWizardReport, console: Console) -> None:
     """Print what HA needs, the stages with what became of them, the losses, and what speaks against it."""
     say = translator(report.language)
-    print_checklist(report.cluster, ((_PRACTICES[one.practice], one.well) for one in report.practices), console, say)
+    finished = has_run(report.stages)
+    if not finished:
+        checklist = ((_PRACTICES[point.practice], point.well) for point in report.practices)
+        print_checklist(report.cluster, checklist, console, say)
     if not report.stages:
         console.print(say(_("The HA resources and rules already exist. There are no commands to run.")))
     print_stages(report.stages, _KINDS, console, say)
@@ -41,6 +43,8 @@ def print_ha_wizard(report: HaWizardReport, console: Console) -> None:
         console.print(Text(say(_("Run this command yourself; the wizard does not run it:")), "title"))
     for line in report.by_hand:
         console.print(f"   {line}", soft_wrap=True)
+    if finished:
+        return
     console.print()
     console.print(Text(say(_("Estimated outcome if a node fails after these changes:")), "title"))
     for loss in report.losses:
@@ -50,7 +54,7 @@ def print_ha_wizard(report: HaWizardReport, console: Console) -> None:
         print_led(f"{loss.node}: ", "", Text("\n").join(lines), console)
     console.print()
     print_findings(report.findings, console, well=say(_("All pre-checks passed.")), say=say)
-    if any(result.outcome is StageOutcome.WOULD for result in report.stages):
+    if report.stages:
         _print_impact(report, console, say)
 
 

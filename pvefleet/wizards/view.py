@@ -31,6 +31,11 @@ def print_checklist(cluster: str, points: Iterable[tuple[str, bool]], console: C
     console.print()
 
 
+def has_run(stages: Sequence[Result]) -> bool:
+    """Return whether the commands were run. The operator has then seen the plan, so only the results are printed."""
+    return any(result.outcome is not StageOutcome.WOULD for result in stages)
+
+
 def print_stages(stages: Sequence[Result], kinds: Mapping[Any, str], console: Console, say: Say) -> None:
     """Print the commands, and how to go on with one that broke off."""
     for number, result in enumerate(stages, 1):

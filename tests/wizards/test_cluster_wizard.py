@@ -178,7 +178,7 @@ def test_each_question_is_explained_when_asked_and_a_wrong_answer_is_asked_again
         "fab -H pve01 cluster.join --address pve01:0=10.77.0.1 --address pve01:1=10.78.0.1",
     ]
     said = capsys.readouterr().err
-    assert (said.count("Recommended: "), said.count("Example: ")) == (6, 6)
+    assert (said.count("Recommended: "), said.count("\nExample: ")) == (6, 6)
     for wrong in (
         "pve07 is not a valid choice. Choose from: pve01, pve02.",
         "a number from 1 to 8",

@@ -165,6 +165,10 @@ def test_it_does_all_that_it_has_shown_and_nothing_when_started_again(tmp_path: 
         "ha-manager rules add node-affinity prefer-104 --resources=vm:104 --nodes=pve01",
     ]
     assert wizard(fleet, answers=str(answers), language="en", options=options).stages == ()
+    summary = io.StringIO()
+    present(report, out=summary, width=80)
+    assert summary.getvalue().startswith("1. add the guests as HA resources  done\n")
+    assert "Estimated outcome" not in summary.getvalue(), "the plan has already shown the forecast"
 
 
 ALL = ""
