@@ -35,12 +35,7 @@ def print_what_if(report: WhatIfReport, console: Console) -> None:
 
 
 def _print_guests(guests: Sequence[GuestFate], console: Console) -> None:
-    columns = [
-        Column("GUEST", gives=2),
-        Column("FROM", gives=1),
-        Column("TO", gives=1),
-        Column("OUTCOME", gives=3, below=True),
-    ]
+    columns = [Column("GUEST"), Column("FROM"), Column("TO"), Column("OUTCOME")]
     rows: list[list[Cell]] = [
         [f"{one.sid} {one.name}".rstrip(), one.source, one.target or _NOWHERE, _what(one)] for one in guests
     ]

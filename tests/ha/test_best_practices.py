@@ -221,7 +221,7 @@ def test_storages_that_were_not_read_are_no_fault_of_theirs() -> None:
     world = cluster()
     world["pve03"].overrides["room-storages"] = (124, "", "")
 
-    assert said(world) == ["pvesm status on pve03: pvesm status did not answer"]
+    assert said(world) == ["could not read pvesm status on pve03: pvesm status timed out"]
 
 
 def test_nodes_that_could_not_take_the_guests_of_another_are_named() -> None:

@@ -87,7 +87,7 @@ def test_removed_it_is_left_by_its_guests_first(tmp_path: Path) -> None:
 def test_each_release_says_what_it_has_instead(tmp_path: Path) -> None:
     with pytest.raises(Refused, match="Proxmox VE 9 has replaced HA groups with HA rules"):
         planned(cluster(tmp_path / "new").process("one"), add_group("web", prefer="pve01"))
-    with pytest.raises(Refused, match="Proxmox VE 8 has groups, and no rules"):
+    with pytest.raises(Refused, match="Proxmox VE 8 does not support HA rules"):
         planned(old_cluster(tmp_path / "old").process("one"), add("web", guests="100", prefer="pve01"))
 
 

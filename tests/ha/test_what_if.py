@@ -185,6 +185,7 @@ def test_its_text_fits_and_tells_the_others_in_a_line() -> None:
     assert max(map(len, lines)) <= 80
     assert "1 other HA resource would not move." in lines
     assert any(line.split() == ["vm:100", "vm100", "pve01", "pve03", "recovered", "by", "HA"] for line in lines)
+    assert "fab guest.failover pve01" in " ".join(out.getvalue().split()), "a long outcome is wrapped, not cut"
 
 
 def test_the_forecast_grows_linearly_with_the_guests() -> None:
