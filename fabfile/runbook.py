@@ -10,7 +10,7 @@ _LANGUAGE = {"language": "Language: en or fr. The default is taken from the loca
 
 @fleet(name="list", reads=True, lists=True, help=dict(_LANGUAGE))
 def list_(c, language=""):
-    """List runbooks, starting with those that match current faults.
+    """List runbooks, those for current faults first.
 
     Runbooks are matched against the findings of cluster.check, the most urgent
     first. Put your own runbooks in the directory runbooks/ next to hosts.toml.
@@ -25,7 +25,7 @@ def list_(c, language=""):
 
 @fleet(names=("name",), reads=True, iterable=("set", "accept"), help=_NAME | _SET | _ACCEPT | _LANGUAGE)
 def show(c, name, set, accept, language=""):
-    """Show a runbook with the names and commands of this cluster.
+    """Show a runbook, filled in for this cluster.
 
     Each step shows its pvefleet command and the equivalent native commands.
     Exit codes: 0 shown, 4 a source that the runbook depends on could not be read.
@@ -96,10 +96,11 @@ def print_(c, name, set, accept, language=""):
 
 @fleet(names=("name",), connects=False, help=dict(_NAME))
 def lint(c, name=""):
-    """Check runbooks for errors, without connecting to a node.
+    """Check runbooks for errors.
 
     Checks that every command, option, node and guest exists, and that both
-    languages have the same steps. Without a name, all runbooks are checked.
+    languages have the same steps. No node is contacted. Without a name, all
+    runbooks are checked.
 
     A runbook is a Markdown file. It starts with TOML front matter between two
     lines of +++ (when, touches and takes are required), followed by one title
@@ -117,7 +118,7 @@ def lint(c, name=""):
 
 @fleet(names=("name",), wakes=True, iterable=("set",), help=_NAME | _SET)
 def rehearse(c, name, set):
-    """Rehearse a runbook on a local lab modeled on this cluster.
+    """Rehearse a runbook on a local lab.
 
     The lab has the cluster's node names, guests, replication jobs and HA rules.
     The runbook's fault is injected, the runbook is run, and the lab is removed.
@@ -135,7 +136,7 @@ def rehearse(c, name, set):
 
 @fleet(reads=True, pages=True, help={"lost": "Node whose failure is assumed. The default is each node in turn."})
 def drill(c, lost=""):
-    """Show the data loss (RPO) and recovery time (RTO) if a node failed.
+    """Show RPO and RTO for the failure of a node.
 
     For each guest, the drill shows the age of its replica or newest backup, the
     node on which it would start, what would block the recovery, the recovery
