@@ -6,7 +6,7 @@ each word is put behind the option that it stands for, before Invoke reads them.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from invoke import Collection
@@ -39,6 +39,7 @@ class TypedTask:
         words: what is no option and belongs to none, in order.
         given: the options that have a value, by name.
         waits: the option whose value comes next, or None.
+        has_unknown_option: whether an option was typed that neither the task nor the program has.
     """
 
     def __init__(self, name: str, task: Any, core: Iterable[Argument]) -> None:
@@ -53,6 +54,7 @@ class TypedTask:
         self.options = {to_flag(name): one for one in (*core, *own) for name in one.names}
         self._rest: list[str] = []
         self._in_place_of_a_word = False
+        self.has_unknown_option = False
 
     def take(self, token: str) -> None:
         """Take what is typed next."""
@@ -71,6 +73,7 @@ class TypedTask:
         if flag not in self.options and not flag.startswith("--"):
             flag, equals, value = token[:2], token[2:], token[2:]  # -ojson
         option = self.options.get(flag)
+        self.has_unknown_option |= option is None
         if option is None or option.name == "help":
             self._in_place_of_a_word = True
         elif not option.takes_value:
@@ -137,17 +140,26 @@ def with_task_first(tokens: Sequence[str], tasks: Collection, core: Sequence[Arg
 
     Tokens that name no task are returned unchanged.
     """
+    readings = [(TypedTask(name, tasks[name], core), options, rest) for name, options, rest in _readings(tokens, tasks)]
+    possible = [reading for reading in readings if _are_options(reading[1], reading[0])]
+    # The value of an option may look like a command. A task that has all the options before it is the better reading.
+    possible.sort(key=lambda reading: reading[0].has_unknown_option)
+    if not possible:
+        return list(tokens)
+    typed, options, rest = possible[0]
+    return [typed.name, *options, *rest]
+
+
+def _readings(tokens: Sequence[str], tasks: Collection) -> Iterator[tuple[str, list[str], Sequence[str]]]:
+    """Yield each task that one or two of the *tokens* name, with the other tokens before it and those after it."""
     names = tasks.task_names
     for index, token in enumerate(tokens):
-        before = list(tokens[:index])
-        readings = [(SHORT_NAMES.get(token, token), before)]
+        before, after = list(tokens[:index]), tokens[index + 1 :]
+        if (name := SHORT_NAMES.get(token, token)) in names:
+            yield name, before, after
         for at, noun in enumerate(before):
-            if noun in tasks.collections:
-                readings.append((f"{noun}.{token}", before[:at] + before[at + 1 :]))
-        for name, options in readings:
-            if name in names and _are_options(options, TypedTask(name, tasks[name], core)):
-                return [name, *options, *tokens[index + 1 :]]
-    return list(tokens)
+            if (name := f"{noun}.{token}") in names:
+                yield name, before[:at] + before[at + 1 :], after
 
 
 def _are_options(tokens: Sequence[str], typed: TypedTask) -> bool:
