@@ -36,7 +36,7 @@ def commands() -> str:
         parts += [f"\n## {name}\n\n", *_described(name)]
     for noun in sorted(ns.collections):
         names = sorted(name for name in ns.task_names if name.startswith(f"{noun}."))
-        parts += [f"\n## {noun}\n\n", "| command | |\n|---|---|\n"]
+        parts += [f"\n## {noun}\n\n", "| Command | Description |\n|---|---|\n"]
         parts += [f"| [{name}](#{name.replace('.', '')}) | {_help(name)[0]} |\n" for name in names]
         for name in names:
             own = [row for row in _options(name) if row not in common]
@@ -72,5 +72,5 @@ def _typed(option: Argument) -> str:
 
 
 def _table(rows: Sequence[tuple[str, str]]) -> Iterator[str]:
-    yield "| option | |\n|---|---|\n"
+    yield "| Option | Description |\n|---|---|\n"
     yield from (f"| {option} | {text.replace('|', chr(92) + '|')} |\n" for option, text in rows)

@@ -142,9 +142,8 @@ class FleetTask(Task[Any]):
             ]
         if self.pages:
             arguments.append(_flag("html", "Print a self-contained HTML page."))
-        lines = "JSON lines, ending with the report," if self.follows else "one JSON document"
         arguments += [
-            _flag("json", f"Print {lines} instead of tables."),
+            _flag("json", "Print JSON: one document, or JSON lines while a change runs."),
             _flag("wide", "Show all table columns."),
             Argument(names=("output", "o"), help=f"Output format: {_either(self.outputs)}."),
         ]
