@@ -56,7 +56,7 @@ def test_it_stays_within_its_bound_and_lets_go_of_the_oldest(box: Path) -> None:
     assert len(list(box.glob("last-seen/*.json"))) == 5
 
 
-@pytest.mark.parametrize(("size", "lost", "why"), [(10, 1, "not arrive whole"), (11_000_000, 0, "takes 11 MB")])
+@pytest.mark.parametrize(("size", "lost", "why"), [(10, 1, "checksum mismatch"), (11_000_000, 0, "is 11 MB")])
 def test_what_it_cannot_take_leaves_the_one_before(box: Path, size: int, lost: int, why: str) -> None:
     keep(box, parcel(b"one", "a"))
     sent = parcel(b"x" * size, "a")

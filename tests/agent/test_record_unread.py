@@ -39,10 +39,10 @@ def test_record_names_the_nodes_on_which_the_agent_lookup_timed_out() -> None:
 
 
 def test_record_advises_the_installation_if_every_node_answered() -> None:
-    with pytest.raises(Refused, match="has the agent") as refused:
+    with pytest.raises(Refused, match="the agent is not installed") as refused:
         record(fleet_of(World(3)))
 
-    assert refused.value.hint == "fab node.install"
+    assert refused.value.hint == "install it: fab node.install"
 
 
 def test_record_fails_for_a_node_whose_agent_is_unknown_and_writes_the_others() -> None:

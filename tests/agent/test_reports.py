@@ -49,7 +49,7 @@ def dead(world: ReplicationWorld, first: str, third: str) -> None:
 
 def of_agents(world: ReplicationWorld) -> list[str]:
     found = [one for one in cluster_status(fleet_of(world)).findings if one.code.startswith("AGT")]
-    assert [objection(one.fix) for one in found] == [""] * len(found)
+    assert [objection(one) for one in found] == [""] * len(found)
     return [one.message for one in found]
 
 
@@ -59,10 +59,10 @@ def test_the_newest_box_tells_of_a_dead_nodes_guests_jobs_and_copies(world: Repl
     dead(world, replace(last, at=NOW - 900, guests=()).line, replace(last, at=NOW - 180).line)
     fleet = fleet_of(world)
 
-    assert of_agents(world) == ["3m ago pve02 had 1 guest, 1 running, by the black box of pve03"]
+    assert of_agents(world) == ["pve02 had 1 guest (1 running) 3m ago, according to the black box on pve03"]
     for report in (list_guests(fleet, "@all"), list_copies(fleet, "@all", problems=False)):
         (knew,) = (one for one in report.findings if one.code == "AGT-I-0001")
-        assert knew.evidence == ("101 db: running; job 101-0 to pve03, copy of 2026-11-18T10:56:40Z",)
+        assert knew.evidence == ("101 db: running; replication job 101-0 to pve03, last sync 2026-11-18T10:56:40Z",)
     assert [one.state for one in list_guests(fleet, "@all").guests] == ["unknown"], "what was is not what is"
 
 
@@ -72,7 +72,7 @@ def test_a_namesake_of_another_cluster_is_not_told_of(world: ReplicationWorld) -
     assert of_agents(world) == []
 
 
-@pytest.mark.parametrize(("line", "why"), [('{"format": 2}\n', "a newer pvefleet"), ('{"form', "damaged")])
+@pytest.mark.parametrize(("line", "why"), [('{"format": 2}\n', "a newer pvefleet"), ('{"form', "corrupt")])
 def test_a_box_that_is_not_understood_keeps_no_other_from_speaking(
     world: ReplicationWorld, line: str, why: str
 ) -> None:
@@ -80,7 +80,7 @@ def test_a_box_that_is_not_understood_keeps_no_other_from_speaking(
 
     unread, knew = of_agents(world)
     assert why in unread
-    assert knew.endswith("the black box of pve03")
+    assert knew.endswith("the black box on pve03")
 
 
 def test_an_old_agent_and_a_box_that_is_not_written_are_named(world: ReplicationWorld) -> None:
@@ -90,8 +90,8 @@ def test_an_old_agent_and_a_box_that_is_not_written_are_named(world: Replication
     world["pve03"].uptime = 30
 
     assert of_agents(world) == [
-        "the black box of pve02 was not written for 2h 1m",
-        f"pve01 has pvefleet 0.1.9, and this is {VERSION}",
+        "the black box (cluster state record) on pve02 has not been updated for 2h 1m",
+        f"the pvefleet agent on pve01 is version 0.1.9, but this program is {VERSION}",
     ]
 
 
@@ -129,7 +129,7 @@ WORDS |= dict.fromkeys(("runbook.show", "runbook.print"), ("lost-node",))
 def test_every_report_is_made_of_them_and_no_lack_is_taken_for_a_fault(command: Command, task: str, file: str) -> None:
     ran = command(task, *WORDS.get(task, ()), "--offline", str(KEPT / file), "--json")
 
-    assert ran.err.startswith("note  no node is asked: this is the b"), ran.err
+    assert ran.err.startswith("note  offline: showing the b"), ran.err
     assert ran.out, ran.err
     wrong = [one["code"] for one in json.loads(ran.out)["findings"] if one["severity"] != "info"]
     assert [code for code in wrong if not code.startswith("HAV-W-003")] in ([], ["OUT-W-0003"])
@@ -156,4 +156,4 @@ def test_half_a_file_is_refused_in_a_line(command: Command, tmp_path: Path, file
     ran = command("cluster.status", "--offline", str(tmp_path / file), columns=400)
 
     assert (ran.exit, ran.out, ran.err.count("\n")) == (2, "", 1)
-    assert "not whole" in ran.err
+    assert "is incomplete" in ran.err

@@ -70,7 +70,7 @@ def test_it_knows_the_others_and_asks_none(stage: SnapshotStage, tmp_path: Path)
     assert (fleet.cluster, [entry.name for entry in fleet.entries]) == ("lab", ["pve01", "pve02", "pve03"])
     assert [node.error is None for node in fleet.facts().nodes] == [True, False, False]
     for node in fleet.nodes[1:]:
-        with pytest.raises(NodeError, match=f"{node.name} is not asked: pve01 acts alone"):
+        with pytest.raises(NodeError, match=f"{node.name} was not contacted: .* the local node, pve01"):
             node.run(("true",), timeout=1.0)
 
 
@@ -151,7 +151,7 @@ def test_silence_counts_once_while_another_member_could_be_asked(stage: Snapshot
     proof = proven(stage, tmp_path)
 
     assert not proof.suffices
-    assert "it takes two vantage points" in proof.findings[0].message
+    assert "all probes must fail from two hosts" in proof.findings[0].message
     assert proven(stage, tmp_path, via="192.0.2.1:22").suffices
 
 
@@ -163,5 +163,5 @@ def test_the_last_node_goes_by_the_operators_word_and_never_by_watchdogs(stage: 
     unstated = proven(stage, tmp_path, stated=False)
 
     assert not unstated.suffices
-    assert unstated.rungs[1].why == "pve01 may be the one that is cut off"
+    assert unstated.rungs[1].why == "pve01 itself may be the isolated node"
     assert proven(stage, tmp_path).level is Level.E3

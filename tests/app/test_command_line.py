@@ -53,18 +53,18 @@ def test_an_argument_that_is_no_text_is_refused(hosts: Path, typed: tuple[str | 
     code, said = command(hosts, *typed)
 
     assert code == 2
-    assert "an argument is not UTF-8 text: " in said
+    assert "an argument is not valid UTF-8: " in said
     assert r"caf\xe9" in said
 
 
 @pytest.mark.parametrize(
     ("typed", "says"),
     [
-        (("cluster.logs", "--lines", "²"), "--lines takes a number"),
-        (("cluster.logs", "--lines", "9" * 5000), "--lines has a number of more than 1000 digits"),
-        (("replication.explain-schedule", "daily", "--count", "²"), "--count takes a number"),
-        (("snapshot.create", "100", "kept", "--wait", "9" * 400), "--wait takes seconds"),
-        (("-t", "99999999999999999999", "cluster.status"), "--connect-timeout takes seconds"),
+        (("cluster.logs", "--lines", "²"), "--lines must be a number"),
+        (("cluster.logs", "--lines", "9" * 5000), "--lines contains a number with more than 1000 digits"),
+        (("replication.explain-schedule", "daily", "--count", "²"), "--count must be a number"),
+        (("snapshot.create", "100", "kept", "--wait", "9" * 400), "--wait must be a number of seconds"),
+        (("-t", "99999999999999999999", "cluster.status"), "--connect-timeout must be between"),
     ],
 )
 def test_numbers_that_nobody_means(hosts: Path, typed: tuple[str, ...], says: str) -> None:
@@ -77,8 +77,8 @@ def test_numbers_that_nobody_means(hosts: Path, typed: tuple[str, ...], says: st
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        (f"{HOSTS}port = {'9' * 5000}", "hosts.toml: line 3: port: a number of 5000 digits"),
-        (f"{HOSTS}[clusters.one.policy]\nconnect_seconds = 1e300", "connect_seconds: must be 86400 at most"),
+        (f"{HOSTS}port = {'9' * 5000}", "hosts.toml: line 3: port: number is too large (5000 digits)"),
+        (f"{HOSTS}[clusters.one.policy]\nconnect_seconds = 1e300", "connect_seconds: must be at most 86400"),
     ],
 )
 def test_a_hosts_toml_that_nobody_means(hosts: Path, text: str, says: str) -> None:
@@ -94,14 +94,15 @@ PROGRAMS = [("-m", "pvefleet"), (str(Path(sys.executable).with_name("fab")),)]
 
 @pytest.mark.parametrize("program", PROGRAMS, ids=["pvefleet", "fab"])
 def test_nodes_are_words_and_one_command_line_says_one_thing_of_them(hosts: Path, program: tuple[str, ...]) -> None:
+    name = "python3 -m pvefleet" if "-m" in program else "fab"
     for typed, says in {
-        "cluster.join pve01 pve09": "there is no node 'pve09'",
-        "-H pve01 cluster.join pve09": "there is no node 'pve09'",
-        "-H @one cluster.logs pve01 --lines x": "--lines takes a number",
-        "guest.failover pve01 --lost pve02": "--lost says pve02, and the word beside it pve01",
-        "cluster.reset": "for example: fab cluster.reset pve01",
-        "cluster.exec pve01 uptime": "fab cluster.exec pve01 -- uptime",
-        "-H pve01 cluster.status -- uptime -p": "fab -H pve01 cluster.exec -- uptime -p",
+        "cluster.join pve01 pve09": "node 'pve09' is not defined",
+        "-H pve01 cluster.join pve09": "node 'pve09' is not defined",
+        "-H @one cluster.logs pve01 --lines x": "--lines must be a number",
+        "guest.failover pve01 --lost pve02": "the argument pve01 conflicts with --lost pve02",
+        "cluster.reset": f"{name} cluster.reset pve01",
+        "cluster.exec pve01 uptime": f"{name} cluster.exec pve01 -- uptime",
+        "-H pve01 cluster.status -- uptime -p": f"{name} -H pve01 cluster.exec -- uptime -p",
     }.items():
         argv = [sys.executable, *program, *typed.split()]
         ran = subprocess.run(argv, cwd=ROOT, env=environment_of(hosts), capture_output=True, text=True, check=False)
@@ -134,7 +135,7 @@ def test_a_home_that_nobody_has(hosts: Path) -> None:
         code, said = command(hosts, *typed, "~no-such-user/file")
 
         assert code == 2
-        assert "~no-such-user is nobody's home directory" in said
+        assert "cannot expand ~no-such-user" in said
 
 
 def test_without_a_standard_input(hosts: Path) -> None:

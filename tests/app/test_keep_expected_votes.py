@@ -120,7 +120,7 @@ def test_a_reload_has_the_votes_set_anew_without_asking_again(scene: Scene) -> N
 
 def test_it_ends_once_one_of_them_is_back(scene: Scene, capsys: pytest.CaptureFixture[str]) -> None:
     assert len(list(scene.held(scene.nothing, scene.back))) == 1
-    assert "pve02 is back: the votes are held no longer" in capsys.readouterr().err
+    assert "stopped holding expected votes: pve02 rejoined" in capsys.readouterr().err
 
 
 def test_who_was_back_between_two_looks_is_not_taken_for_off_any_more(scene: Scene) -> None:
@@ -130,7 +130,7 @@ def test_who_was_back_between_two_looks_is_not_taken_for_off_any_more(scene: Sce
         scene.world.changed_at += 300
         scene.reload()
 
-    with pytest.raises(Refused, match="has been back"):
+    with pytest.raises(Refused, match="was online again"):
         list(scene.held(scene.nothing, back_and_cut_off, scene.nothing))
     assert len(scene.asked) == 1
 

@@ -63,7 +63,7 @@ def test_a_node_that_went_down_in_one_night_keeps_nothing_from_the_next(tmp_path
     stage.later(1.0, lambda: stage.world.kill("pve02"))
     first = change(fleet_on(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
     assert isinstance(first, RunReport)
-    assert any("pve02 still holds the lease" in note for note in first.notes), first
+    assert any("is still held on pve02" in note for note in first.notes), first
 
     stage.world["pve02"].unreachable, stage.world["pve02"].corosync = None, "running"
     second = change(fleet_on(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))

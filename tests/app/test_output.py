@@ -64,7 +64,7 @@ def test_a_form_that_a_report_does_not_have_is_refused(replay: str) -> None:
     refused = ran("cluster.status", "--replay", replay, "-o", "name")
 
     assert (refused.returncode, refused.stdout) == (2, "")
-    assert refused.stderr == "error: -o takes json, wide or html here, not 'name'\n"
+    assert refused.stderr == "error: invalid output format 'name': -o accepts json, wide or html\n"
 
 
 def test_a_document_says_whose_it_is_and_when_it_was_made(capsys: pytest.CaptureFixture[str]) -> None:

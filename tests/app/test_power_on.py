@@ -119,14 +119,14 @@ def test_a_node_of_the_cluster_is_switched_on_and_the_others_note_it(site: Site)
     assert (report.outcome, report.power, report.exit_code) == (PowerOutcome.ON, Power.ON, ExitCode.OK)
     assert site.orders == ["on"]
     assert [line.partition(" (")[0] for line in site.journal] == [
-        f"{node}: switching pve02 on{said}" for said in (" by its BMC", ": on") for node in ("pve01", "pve03")
+        f"{node}: powering on pve02{said}" for said in (" through its BMC", ": on") for node in ("pve01", "pve03")
     ]
 
 
 def test_a_plan_says_what_to_type_and_does_nothing(site: Site) -> None:
     report = site.type("on", plan=True)
     assert (report.outcome, report.confirmation, report.exit_code) == (PowerOutcome.WOULD_ON, "pve02", ExitCode.OK)
-    with pytest.raises(Refused, match="'pve03' is not 'pve02'"):
+    with pytest.raises(Refused, match="'pve03' does not match the confirmation text 'pve02'"):
         site.type("on", confirm="pve03")
     assert site.orders == []
 
@@ -140,11 +140,11 @@ def test_what_is_on_already_is_left_alone(site: Site) -> None:
 @pytest.mark.parametrize("action", ["on", "cycle"])
 def test_after_forced_quorum_it_stays_off_until_its_network_is_stated_unplugged(forced: Site, action: str) -> None:
     assert forced.type(action, plan=True).exit_code is ExitCode.REFUSED
-    with pytest.raises(Refused, match="quorum was set by hand without pve02") as refused:
+    with pytest.raises(Refused, match="quorum was forced without pve02") as refused:
         forced.type(action, confirm="pve02")
     fix = "fab node.power pve02 on --accept QUO-W-0003:pve02='its cluster network is unplugged'"
     assert refused.value.hint.endswith(fix)
-    with pytest.raises(Refused, match="quorum was set by hand without pve02"):
+    with pytest.raises(Refused, match="quorum was forced without pve02"):
         forced.type(action)  # before anything is asked
     assert forced.orders == []
 
@@ -159,7 +159,7 @@ def test_a_removed_node_stays_off_whatever_is_accepted(site: Site) -> None:
     site.stage.world.left.append("pve02")
     with pytest.raises(Refused, match="pve02 was removed from the cluster"):
         site.type("on", confirm="pve02")
-    with pytest.raises(UsageError, match="REM-W-0006:pve02 cannot be accepted"):
+    with pytest.raises(UsageError, match="REM-W-0006:pve02 cannot be overridden"):
         site.type("on", confirm="pve02", accept=["REM-W-0006:pve02=why not"])
     assert site.orders == []
 
@@ -176,7 +176,7 @@ def test_what_went_wrong_while_somebody_was_asked_is_seen(site: Site, monkeypatc
             site.stage.world.expected = 2
             return True
 
-    with pytest.raises(Refused, match="quorum was set by hand"):
+    with pytest.raises(Refused, match="quorum was forced"):
         power(fleet, "on", confirm=Slow("pve02"), plan=False)
     assert site.orders == []
 
@@ -191,7 +191,7 @@ def test_a_cycle_asks_for_all_that_a_cut_asks_for(site: Site) -> None:
     assert (plan.outcome, plan.confirmation) == (PowerOutcome.WOULD_CYCLE, "kill pve02 and quorum")
     assert {one.code for one in plan.findings} == {"EVD-E-0006", "EVD-E-0007"}
     for typed in ("pve02", "kill pve02"):
-        with pytest.raises(Refused, match="is not 'kill pve02 and quorum'"):
+        with pytest.raises(Refused, match="does not match the confirmation text 'kill pve02 and quorum'"):
             site.type("cycle", confirm=typed)
     assert site.orders == []
 
@@ -200,7 +200,7 @@ def test_a_cycle_asks_for_all_that_a_cut_asks_for(site: Site) -> None:
 
 
 def test_a_cycle_of_what_is_off_asks_as_on_does(site: Site) -> None:
-    with pytest.raises(Refused, match="'pve03' is not 'pve02'"):
+    with pytest.raises(Refused, match="'pve03' does not match the confirmation text 'pve02'"):
         site.type("cycle", confirm="pve03")
     assert site.orders == []
 
@@ -231,9 +231,9 @@ def test_where_nobody_else_answers_this_machine_notes_what_was_accepted(site: Si
 
 
 def test_words_that_fit_nothing_are_errors(site: Site) -> None:
-    with pytest.raises(UsageError, match="status, on, off, cycle, not 'reset'"):
+    with pytest.raises(UsageError, match=r"invalid action 'reset': .* status, on, off, cycle"):
         site.type("reset")
-    with pytest.raises(UsageError, match="goes with on and cycle"):
+    with pytest.raises(UsageError, match="only applies to the actions on and cycle"):
         site.type("off", accept=[UNPLUGGED])
-    with pytest.raises(UsageError, match="matches nothing"):
+    with pytest.raises(UsageError, match="does not match any finding"):
         site.type("on", confirm="pve02", accept=[UNPLUGGED])

@@ -81,21 +81,21 @@ def terminal(tmp_path: Path) -> Iterator[Terminal]:
 
 
 def test_the_first_and_the_last_line_stay_whatever_happens(terminal: Terminal, tmp_path: Path) -> None:
-    well = terminal.screen("nothing wrong")
-    assert well[0] == "  OK  lab: 3 of 3 nodes, quorum, nothing wrong"
+    well = terminal.screen("no problems found")
+    assert well[0] == "  OK  lab: 3 of 3 nodes, quorate, no problems found with basic checks"
     assert not [line for line in well if line.startswith(">")]
 
     recorded(tmp_path / "rec", "pve02")
     dead = terminal.screen("CRITICAL")
     assert len(dead) <= 11
-    assert dead[0].startswith("> CRITICAL  lab: pve02 is down")
-    assert re.match(r"  \.\.\. \d+ lines more, \d+ of them changed", dead[-2])
+    assert dead[0].startswith("> CRITICAL  lab: pve02 appears to be down")
+    assert re.match(r"  \.\.\. \d+ more lines, \d+ of them changed", dead[-2])
     assert dead[-1].startswith("> next: ")
     assert [line for line in dead if line.startswith("  HA ")], "what is as it was has no sign"
 
     terminal.resize(60, 100)
     whole = terminal.screen("CRITICAL")
-    assert not [line for line in whole if "lines more" in line]
+    assert not [line for line in whole if "more lines" in line]
 
     terminal.process.send_signal(2)
     assert terminal.process.wait(LIMIT) == 5

@@ -117,6 +117,7 @@ def flaky_suite(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setattr(runner, "ROOT", tmp_path)
     # At idle priority the inner run would wait for the rest of this suite.
     monkeypatch.setattr(runner, "BESIDE", runner.BESIDE[runner.BESIDE.index(sys.executable) :])
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
     monkeypatch.setenv("PYTEST_ADDOPTS", f"--timeout {HANGS}")
     return tmp_path
 

@@ -13,13 +13,21 @@ from fabfile import ns
 
 ROOT = Path(__file__).parents[2]
 _WORDS = "|".join([*ns.tasks, "TASK", "COMMAND", "demo", "help", "status"])
-_TASK = rf"\s+(?:-|\{{|(?:{'|'.join([*ns.collections, 'lab'])})\.[a-z]|(?:{_WORDS})\b)"
+_OPTION = r"-(?!- |-list-format=)"
+"""Neither ``logger -t pvefleet -- TEXT`` nor the fish completion script tells an operator what to type."""
+_TASK = rf"\s+(?:{_OPTION}|\{{|(?:{'|'.join([*ns.collections, 'lab'])})\.[a-z]|(?:{_WORDS})\b)"
 CHECKOUT_ONLY = re.compile(rf"(?<![\w./-])(?:fab|inv){_TASK}|\bdocs/[\w-]+\.md")
 FIXED_NAME = re.compile(rf"(?<![\w./`-])pvefleet{_TASK}")
 """A command in backticks belongs to the fix of a finding, where ``Kind`` substitutes the name."""
 
 SUBSTITUTING_CALLS = frozenset({"_", "fleet", "with_program_name"})
-SUBSTITUTED_LATER = frozenset({"pvefleet/app/completion_scripts.py"})
+MAY_SAY_PVEFLEET = {
+    "pvefleet/app/completion_scripts.py": "completion_for substitutes the name",
+    "pvefleet/engine/backup_on_node.py": "the RESTORE file is read on a node, where the agent has this name",
+    "pvefleet/evidence/returning.py": "a fragment of a fix",
+    "pvefleet/guests/guest_findings.py": "fragments of a fix",
+    "pvefleet/runbooks/run_command.py": "a hint names the agent on a node",
+}
 
 
 def texts(node: ast.AST, *, substituted: bool = False) -> Iterator[tuple[int, str, bool]]:
@@ -64,7 +72,7 @@ def test_messages_use_the_run_time_name_and_no_file_of_the_checkout(package: str
     assert [
         f"{name}:{line}: {text}"
         for name in names
-        for line, text in violations((ROOT / name).read_text(), substituted=name in SUBSTITUTED_LATER)
+        for line, text in violations((ROOT / name).read_text(), substituted=name in MAY_SAY_PVEFLEET)
     ] == []
 
 

@@ -56,7 +56,7 @@ def run_pytest(folder: Path, source: str, *options: str, **environment: str) -> 
     return subprocess.run(
         [sys.executable, "-m", "pytest", "-o", f"cache_dir={folder}/cache", *options, folder],
         cwd=folder,
-        env=outside | environment,
+        env=outside | {"PYTHONPATH": str(ROOT)} | environment,
         capture_output=True,
         text=True,
         timeout=HANGS,

@@ -31,9 +31,10 @@ def test_the_tool_takes_what_it_shows_for_an_emergency() -> None:
 def test_one_is_explained_with_what_to_do() -> None:
     lines = text("qdv-w-0002").splitlines()
 
-    assert lines[0] == "QDV-W-0002  QDevice daemon does not run"
-    assert lines[1] == "warning, may be accepted: --accept QDV-W-0002:SUBJECT='why'"
-    assert any(line.startswith("fix: On SUBJECT: systemctl start") for line in lines)
+    assert lines[0] == f"QDV-W-0002  {QDEVICE_NOT_RUNNING.name}"
+    assert lines[1] == "warning, can be accepted with --accept QDV-W-0002:SUBJECT='REASON'"
+    assert lines[-2].startswith("fix: ")
+    assert [lines[-1].strip()] == list(QDEVICE_NOT_RUNNING.usual_commands)
 
 
 def test_the_beginning_of_a_code_lists_all_of_them() -> None:
@@ -46,4 +47,4 @@ def test_the_beginning_of_a_code_lists_all_of_them() -> None:
 def test_one_that_there_is_not_is_answered_with_the_nearest(code: str, hint: str) -> None:
     with pytest.raises(UsageError) as caught:
         explained(code)
-    assert caught.value.hint == hint
+    assert caught.value.hint.endswith(hint)

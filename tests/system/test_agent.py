@@ -60,7 +60,7 @@ def test_the_boxes_go_on_without_the_node_that_wrote_them_and_tell_of_it(operato
     for words in (("cluster.status",), ("guest.list",), ("replication.status",), ("guest.failover", "pve01", "--plan")):
         found = operator.fab("-t", "3", *words, "--json").document["findings"]
         (knew,) = (one for one in found if one["code"] == "AGT-I-0001")
-        assert " ago pve01 had 2 guests, 2 running" in knew["message"]
+        assert knew["message"].startswith("pve01 had 2 guests (2 running) ")
         assert knew["evidence"] == ["100 web01: running", "103 dns01: running"]
     then = operator.fab(*knew["commands"][0].split()[1:], "--json")
     assert [row["state"] for row in then.document["guests"] if row["node"] == "pve01"] == ["running"] * 2

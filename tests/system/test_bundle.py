@@ -68,7 +68,7 @@ def test_what_takes_a_library_on_a_workstation_works_without(console: Console, l
     assert console("node.ssh", "pve01", "--", "uname", "-n").out == "pve01\n"
     assert console("cluster.trust").out.count("known") >= 3
     assert console("--complete", "--", "pvefleet node.drain pve0").out.split() == list(lab.names)
-    assert "without a hosts.toml" in console("cluster.discover", "pve01", code=2).err
+    assert "no hosts.toml is needed" in console("cluster.discover", "pve01", code=2).err
     files = ("--cert", "/etc/pve/local/pve-ssl.pem", "--key", "/etc/pve/local/pve-ssl.key")
     console("cluster.cert-set", NODE, *files, "--plan")
     console("-H", "pve01", "cluster.backup", "--to", "/root/kept", "--with-secrets", stdin=b"word\n")
@@ -126,7 +126,7 @@ def test_no_word_counts_against_nodes_that_answer(console: Console, lab: Lab) ->
 
     refused = console("--alone", "cluster.expected", "1", "--off", "pve01=so", "--off", "pve02=so", "--plan", code=3)
 
-    assert "signs of life" in refused.out
+    assert "shows signs of life" in " ".join(refused.out.split())
 
 
 def test_a_node_whose_cables_are_out_separates_itself(console: Console, lab: Lab) -> None:
