@@ -167,7 +167,7 @@ def read(text: str) -> QuorumStatus:
         extra=pairs.rest(),
     )
     if len(status.members) != status.node_count:
-        raise source.error(f"the node count is {status.node_count}, but {len(status.members)} members are listed")
+        raise source.error(f"the node count is {status.node_count}, but the table lists {len(status.members)}")
     if sum(member.local for member in status.members) != 1:
         raise source.error("exactly one member must be marked (local)")
     if "Qdevice" in status.flags and status.qdevice is None:

@@ -98,7 +98,7 @@ def read(text: str) -> Members:
     if cluster is None and nodes:
         raise document.error("there is a 'nodelist', but no 'cluster'")
     if cluster is not None and cluster.node_count != len(nodes):
-        raise document.error(f"the node count is {cluster.node_count}, but {len(nodes)} nodes are listed")
+        raise document.error(f"the node count is {cluster.node_count}, but the node list has {len(nodes)}")
     if len({node.nodeid for node in nodes}) != len(nodes):
         raise document.error("duplicate node ID")
     return Members(

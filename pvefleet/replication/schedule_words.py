@@ -138,7 +138,7 @@ def _traps(schedule: Schedule) -> Iterator[str]:
         yield f"hours end at 23: {minute}:{second} is read as minute {minute} and second {second} of every hour"
     elif schedule.timed and schedule.hour.every and not schedule.hour.text and _looks_like_hours(schedule.minute):
         number = schedule.minute.text
-        yield f"without a colon, {number} means minute {number} of every hour; for {number} o'clock write {number}:00"
+        yield f"without a colon, {number} means minute {number} of every hour; for the hour write {number}:00"
     yield from _steps(schedule)
     if schedule.timed and reached(schedule.second, 0, 59) != (0,) and not schedule.misread_hour:
         yield "seconds have little effect, because the scheduler checks only once a minute"

@@ -36,12 +36,15 @@ def test_from_a_program() -> None:
 @pytest.mark.parametrize(
     ("source", "message"),
     [
-        (PasswordSource("env", ("EMPTY",)), "the variable EMPTY, which is not set"),
+        (PasswordSource("env", ("EMPTY",)), "environment variable EMPTY is not set"),
         (PasswordSource("file", ("/nonexistent/password",)), "No such file"),
-        (PasswordSource("command", ("sh", "-c", "echo hunter2; echo locked >&2; exit 3")), "sh exited 3: locked"),
-        (PasswordSource("command", ("true",)), "true exited 0"),
-        (PasswordSource("command", ("no-such-program",)), "no-such-program exited 127"),
-        (PasswordSource("prompt"), "asked for on the terminal, and there is none"),
+        (
+            PasswordSource("command", ("sh", "-c", "echo hunter2; echo locked >&2; exit 3")),
+            "sh exited with code 3: locked",
+        ),
+        (PasswordSource("command", ("true",)), "true printed no password"),
+        (PasswordSource("command", ("no-such-program",)), "no-such-program exited with code 127"),
+        (PasswordSource("prompt"), "cannot prompt for the BMC password of pve02: there is no terminal"),
     ],
 )
 def test_where_there_is_none(source: PasswordSource, message: str) -> None:
@@ -56,7 +59,7 @@ def test_a_file_that_others_can_read_is_refused(tmp_path: Path, mode: int) -> No
     path = tmp_path / "password"
     path.write_text("hunter2\n")
     path.chmod(mode)
-    with pytest.raises(InventoryError, match="others can read") as caught:
+    with pytest.raises(InventoryError, match="other users can read") as caught:
         fetched(PasswordSource("file", (str(path),)))
     assert caught.value.hint == f"chmod 600 {path}"
 
@@ -65,5 +68,5 @@ def test_an_empty_file(tmp_path: Path) -> None:
     path = tmp_path / "password"
     path.write_text("\n")
     path.chmod(0o600)
-    with pytest.raises(PvefleetError, match="not in the first line"):
+    with pytest.raises(PvefleetError, match=r"the first line of .* is empty"):
         fetched(PasswordSource("file", (str(path),)))

@@ -93,7 +93,7 @@ class TestRungs:
         proof = judge(evidence, Level.E3)
         assert proof.level is Level.E0
         assert [one.code for one in proof.findings] == ["EVD-E-0002"]
-        said = "not looked at" if sign is None else "no ping here"
+        said = "not probed" if sign is None else "no ping here"
         assert proof.findings[0].evidence == (f"pve01: ping 10.77.0.2: {said}",)
 
 
@@ -101,19 +101,19 @@ class TestWatchdog:
     @pytest.mark.parametrize(
         ("change", "doubt"),
         [
-            ({"state": None}, "not known"),
-            ({"mode": None}, "not known"),
-            ({"state": "wait_for_agent_lock"}, "no watchdog"),
-            ({"state": "lost_agent_lock"}, "no watchdog"),
-            ({"mode": "maintenance"}, "no watchdog"),
-            ({"mode": "shutdown"}, "no watchdog"),
+            ({"state": None}, "LRM state of the node is unknown"),
+            ({"mode": None}, "LRM state of the node is unknown"),
+            ({"state": "wait_for_agent_lock"}, "its watchdog was not armed"),
+            ({"state": "lost_agent_lock"}, "its watchdog was not armed"),
+            ({"mode": "maintenance"}, "its watchdog was not armed"),
+            ({"mode": "shutdown"}, "its watchdog was not armed"),
             ({"disarmed": True}, "HA is disarmed"),
-            ({"disarmed": None}, "whether HA is armed is not known"),
-            ({"powerless": 0.0}, "it could have quorum"),
-            ({"powerless": None}, "no quorum is not known"),
-            ({"powerless": 179.4}, "without quorum for 179 s: 180 s have to pass"),
-            ({"reported": 12.0}, "its HA agent reported 12 s ago: 180 s have to pass"),
-            ({"reported": None}, "last reported is not known"),
+            ({"disarmed": None}, "unknown whether HA is armed"),
+            ({"powerless": 0.0}, "the node may still be quorate"),
+            ({"powerless": None}, "unknown how long the node has been without quorum"),
+            ({"powerless": 179.4}, "without quorum for 179 s; a watchdog reset is certain only after 180 s"),
+            ({"reported": 12.0}, "LRM updated its status 12 s ago; a watchdog reset is certain only after 180 s"),
+            ({"reported": None}, "last LRM status update is unknown"),
         ],
     )
     def test_every_doubt_counts(self, change: dict[str, object], doubt: str) -> None:
@@ -134,10 +134,19 @@ class TestWord:
     @pytest.mark.parametrize(
         ("word", "why"),
         [
-            (None, "nobody has stated: pve02 is off"),
-            (OperatorStatement("pve03 is off", "I pulled the plug"), "typed was 'pve03 is off'"),
-            (OperatorStatement("pve02 is off.", "I pulled the plug"), "typed was 'pve02 is off.'"),
-            (OperatorStatement("pve02 is off", "  "), "how it is known that it is off was not said"),
+            (None, "no operator has stated that pve02 is off"),
+            (
+                OperatorStatement("pve03 is off", "I pulled the plug"),
+                "the operator statement must be 'pve02 is off', not 'pve03 is off'",
+            ),
+            (
+                OperatorStatement("pve02 is off.", "I pulled the plug"),
+                "the operator statement must be 'pve02 is off', not 'pve02 is off.'",
+            ),
+            (
+                OperatorStatement("pve02 is off", "  "),
+                "the operator statement does not say how the power-off was verified",
+            ),
         ],
     )
     def test_the_exact_text_and_a_reason(self, word: OperatorStatement | None, why: str) -> None:
@@ -185,7 +194,10 @@ class TestMinimum:
 
     def test_a_finding_says_what_each_rung_lacks(self) -> None:
         (found,) = judge(silent(fencing=(replace(ARMED, powerless=30.0),)), Level.E4).findings
-        assert found.message == "the evidence that pve02 is down is E1, asked for is E4"
+        assert found.message == (
+            "pve02 is not confirmed down: evidence level is E1 (unresponsive), but E4 (BMC reports power "
+            "off) is required"
+        )
         assert [line[:2] for line in found.evidence] == ["E2", "E3", "E4"]
 
     def test_nothing_is_found_where_it_suffices(self) -> None:

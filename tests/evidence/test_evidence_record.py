@@ -94,11 +94,11 @@ class TestVantagePoints:
     def test_a_dead_node_is_silent_from_all(self) -> None:
         found = gathered(world())
         assert [one.name for one in found.vantages] == [HERE, "pve01", "pve03"]
-        assert judge(found, Level.E4).rungs[0].why == "silent on every path from workstation and pve01 and pve03"
+        assert judge(found, Level.E4).rungs[0].why == "no response to any probe from workstation and pve01 and pve03"
 
     def test_a_peer_that_was_not_probed_does_not_count(self) -> None:
         rung = judge(gathered(world(), without="pve03"), Level.E4).rungs[0]
-        assert rung.why == "silent on every path from workstation and pve01"
+        assert rung.why == "no response to any probe from workstation and pve01"
 
     def test_with_one_peer_left_it_takes_this_machine_as_well(self) -> None:
         made = world()
@@ -115,7 +115,7 @@ class TestVantagePoints:
         made = world()
         made["pve03"].part = 1
         deaf = {one.name: one.deaf for one in gathered(made).vantages}
-        assert deaf["pve03"] == "it hears no other node on any link"
+        assert deaf["pve03"] == "has no corosync link to any other node, so its probes do not count"
 
     def test_the_last_node_standing_has_nobody_to_hear(self) -> None:
         made = world()
@@ -162,7 +162,7 @@ class TestGateway:
 class TestSignsOfLife:
     def test_an_answer_to_a_command(self) -> None:
         made = HaWorld(3)
-        assert any("it took commands" in sign for sign in signs_of_life(gathered(made)))
+        assert any("ran commands" in sign for sign in signs_of_life(gathered(made)))
 
     @pytest.mark.parametrize(
         ("reason", "alive"),
@@ -198,14 +198,14 @@ class TestSignsOfLife:
         broke = TimedOut("pve02", "pve02 did not answer in time", seconds=9)
         nodes = tuple(replace(node, error=broke) if node.name == "pve02" else node for node in facts.nodes)
         found = evidence(ENTRY, replace(facts, nodes=nodes), Sighting({}))
-        assert signs_of_life(found) == ("workstation: login: a login worked: pve02 did not answer in time",)
+        assert signs_of_life(found) == ("workstation: login: the SSH login succeeded: pve02 did not answer in time",)
 
     def test_a_peer_counts_it_as_a_member_over_the_other_link(self) -> None:
         made = world()
         made["pve02"].corosync = "running"
         made.cut.add(("pve02", 0))
         signs = signs_of_life(gathered(made))
-        assert "pve01: member: a member" in signs
+        assert "pve01: membership: corosync member" in signs
         assert "pve03: link 1: connected" in signs
         assert not any("link 0" in sign for sign in signs)
 
@@ -231,7 +231,7 @@ class TestSignsOfLife:
         probed = nothing_heard(suspect(ENTRY, facts), "pve01", "pve03")
         probed["pve01"] = replace(probed["pve01"], agent=second)
         signs = signs_of_life(evidence(ENTRY, facts, Sighting(probed)))
-        assert signs == (("pve01: ha-agent: reported again, 5 s later",) if alive else ())
+        assert signs == (("pve01: LRM: status timestamp advanced by 5 s",) if alive else ())
 
     def test_one_that_was_seen_before(self) -> None:
         """Also by somebody who cannot be asked any more."""

@@ -73,7 +73,7 @@ def test_who_is_left_has_quorum_and_the_operator_is_told_what_that_means(stage: 
     assert report.state is RunState.DONE
     assert stage.asked == [("pve01", "corosync-quorumtool -e 1")]
     assert any("cluster.expected --restore" in line for line in report.next)
-    assert any("keep pve02, pve03 off" in line for line in report.next)
+    assert any("Keep pve02, pve03 powered off" in line for line in report.next)
 
 
 def test_votes_that_a_reload_has_dropped_are_set_anew(stage: Stage) -> None:
@@ -191,7 +191,7 @@ def test_killed_at_any_moment_it_is_put_back_once_everybody_is_back_and_not_befo
         early = take_up(stage.process("two"), Expected, how, sweep=str(goal))
         if early is not None and set_before is not None:
             assert early.state is RunState.STOPPED, moment
-            assert "still away" in early.steps[-1].why, moment
+            assert "still offline: pve02, pve03" in early.steps[-1].why, moment
             assert stage.world.expected == 1, "without it pve01 would lose the quorum that it was given"
         all_back(stage)
         late = take_up(stage.process("three"), Expected, how, sweep=str(goal))
@@ -277,7 +277,7 @@ def test_it_is_put_back_only_once_everybody_is_back(stage: Stage) -> None:
     procedure = RestoreExpected()
 
     early = planning.plan(procedure, process.site().observe(procedure.reads), ())
-    assert "still away" in early.report.refusals[0]
+    assert "still offline: pve02, pve03" in early.report.refusals[0]
 
     for name in ("pve02", "pve03"):
         stage.world[name].unreachable, stage.world[name].corosync = None, "running"

@@ -45,7 +45,7 @@ def shown(outcome: PowerOutcome, **more: Any) -> str:
 def test_a_plan_that_is_refused_asks_for_nothing(outcome: PowerOutcome, against: Finding, then: str) -> None:
     keys = () if outcome is PowerOutcome.WOULD else (f"{against.code}:pve02",)
     text = shown(outcome, findings=(against,), refusals=keys, confirmation="pve02")
-    assert "Result   refused: nothing is done\n" in text
+    assert "Result   refused; no changes were made\n" in text
     assert "Consent" not in text
     assert text.endswith(f"\nnext: {then}\n")
 
@@ -74,10 +74,10 @@ def test_a_node_that_came_back_without_its_network_is_compared_first() -> None:
 @pytest.mark.parametrize(
     ("power", "minimum", "says"),
     [
-        ((), Level.E3, "add --off pve02='how you know'"),
+        ((), Level.E3, "add --off pve02='how you verified it'"),
         ((), Level.E4, "evidence = 'E3' in the cluster's policy"),
         ((PowerReading(1.0, Power.UNKNOWN, "no answer"),), Level.E4, "evidence = 'E3' in the cluster's policy"),
-        ((PowerReading(1.0, Power.OFF, "off"),), Level.E4, "has said off once"),
+        ((PowerReading(1.0, Power.OFF, "off"),), Level.E4, "has reported power off only once"),
     ],
 )
 def test_evidence_that_is_too_weak_says_how_it_gets_stronger(
@@ -90,4 +90,4 @@ def test_evidence_that_is_too_weak_says_how_it_gets_stronger(
 def test_who_is_not_looked_for_well_enough_is_helped_by_more_nodes() -> None:
     (found,) = judge(silent("pve01"), Level.E3).findings
     assert found.code == "EVD-E-0002"
-    assert "fab cluster.nodes. Then again: fab node.evidence pve02" in found.fix
+    assert "fab cluster.nodes. Then check again: fab node.evidence pve02" in found.fix

@@ -145,10 +145,10 @@ class TestTheScriptItself:
     @pytest.mark.parametrize(
         ("greeting", "hang_up", "sign", "why"),
         [
-            (b"SSH-2.0-lab\r\n", "", Sign.ALIVE, "answers: SSH-2.0-lab"),
-            (b"", "", Sign.SILENT, "nothing behind the forwarder"),
-            (b"", "politely", Sign.UNKNOWN, "the forwarder hangs up"),
-            (b"", "reset", Sign.UNKNOWN, "the forwarder hangs up"),
+            (b"SSH-2.0-lab\r\n", "", Sign.ALIVE, "banner received: SSH-2.0-lab"),
+            (b"", "", Sign.SILENT, "no response via forwarded port"),
+            (b"", "politely", Sign.UNKNOWN, "the port forwarder closed the connection"),
+            (b"", "reset", Sign.UNKNOWN, "the port forwarder closed the connection"),
         ],
     )
     def test_on_this_machine(self, greeting: bytes, hang_up: str, sign: Sign, why: str) -> None:
@@ -162,4 +162,4 @@ class TestTheScriptItself:
             endpoint = Endpoint(*closed.getsockname())
         suspect = Suspect("pve02", "pve02", (Place(endpoint),), ())
         (look,) = ask(LocalNode(HERE), question([suspect], peer=False), vantage=HERE, nonce="n")["pve02"].looks
-        assert (look.sign, look.why) == (Sign.UNKNOWN, "no forwarder listens")
+        assert (look.sign, look.why) == (Sign.UNKNOWN, "the forwarded port is closed")

@@ -51,22 +51,22 @@ def test_a_proven_death() -> None:
     assert (
         shown(evidence_report(Sign.SILENT, power=OFF))
         == """\
-OK  lab: pve02 is proven down
+OK  lab: pve02 is confirmed down
 
 Node      pve02
-Evidence  E4, asked for is E4
+Evidence  E4 (BMC reports power off); required: E4 (BMC reports power off)
 
-E1   yes  silent on every path from workstation and pve01
-E2   no   it is not known to have reset itself
-          no peer could tell
-E3   no   nobody has stated: pve02 is off
-E4   yes  its BMC read off twice, 3 s apart
+E1   yes  no response to any probe from workstation and pve01
+E2   no   a watchdog reset of pve02 is not confirmed
+          no other node reported the HA state
+E3   no   no operator has stated that pve02 is off
+E4   yes  the BMC reported power off twice, 3 s apart
 
-FROM         WAY    TO         SIGN
-workstation  ping   10.77.0.2  silent  no reply
-pve01        ping   10.77.0.2  silent  no reply
-BMC          power             off     PowerState "Off" by redfish b:443
-BMC          power             off     PowerState "Off" by redfish b:443
+FROM         PROBE  TO         RESULT
+workstation  ping   10.77.0.2  no response  no reply
+pve01        ping   10.77.0.2  no response  no reply
+BMC          power             off          PowerState "Off" by redfish b:443
+BMC          power             off          PowerState "Off" by redfish b:443
 
 next: fab guest.failover pve02 --plan
 """
@@ -75,14 +75,14 @@ next: fab guest.failover pve02 --plan
 
 def test_a_sign_of_life() -> None:
     text = shown(evidence_report(Sign.ALIVE, power=OFF))
-    assert "Evidence  alive\n" in text
-    assert "E4   no   there is a sign of life\n" in text
+    assert "Evidence  not down: the node shows signs of life\n" in text
+    assert "E4   no   the node shows a sign of life" in text
     assert "pve01: ping 10.77.0.2: replies\n" in text
 
 
 def test_what_is_missing_stands_under_its_rung() -> None:
     text = shown(evidence_report(Sign.UNKNOWN, word=OperatorStatement("pve02 is off", "went there")))
-    assert "E1   no   silent from workstation alone: it takes two vantage points\n" in text
+    assert "E1   no   all probes must fail from two hosts; only workstation has confirmed this" in text
     assert "          pve01: ping 10.77.0.2: there is no ping\n" in text
 
 
@@ -98,14 +98,12 @@ def test_a_plan_to_cut_the_power() -> None:
 Cluster  lab
 Node     pve02
 BMC      redfish b:443
-Machine  pve02, ACME R1, serial X1
+Hardware pve02, ACME R1, serial X1
 Power    on  PowerState "On" by redfish b:443
-Member   for pve01, pve02, with quorum
-Guests   100 (qemu)
-Result   its power would be cut at once, without a shutdown
-Consent  type 'kill pve02'
-1 critical finding
-"""
+Member   in the quorate corosync membership of pve01, pve02
+Result   the node would be powered off immediately, without a shutdown
+Confirm  type 'kill pve02'
+1 critical finding"""
     )
 
 

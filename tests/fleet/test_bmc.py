@@ -96,7 +96,7 @@ class TestRedfish:
         assert machine.bmc(system="1").status().power is Power.ON
 
     def test_a_system_that_it_has_not(self, machine: Machine) -> None:
-        with pytest.raises(BmcError, match=r"has no system 9 \(it has: 1\)"):
+        with pytest.raises(BmcError, match=r"has no system 9 \(available: 1\)"):
             machine.bmc(system="9").status()
 
     def test_a_certificate_of_its_own_authority(self, machine: Machine, certificate: Path) -> None:
@@ -106,12 +106,12 @@ class TestRedfish:
     def test_a_stranger_is_sent_nothing(self, machine: Machine, changes: dict[str, object]) -> None:
         # One that was asked anything would not answer: another error.
         machine.service.break_("pve02", "hang")
-        with pytest.raises(BmcError, match="is not the one it should be") as caught:
+        with pytest.raises(BmcError, match="failed TLS certificate verification") as caught:
             machine.bmc(**changes).status()  # type: ignore[arg-type]
         assert "fingerprint or cafile" in caught.value.hint
 
     def test_another_login_is_refused_and_told_without_the_password(self, machine: Machine) -> None:
-        with pytest.raises(BmcError, match="refuses our login") as caught:
+        with pytest.raises(BmcError, match="rejected the login") as caught:
             machine.bmc(lambda: "hunter2").status()
         assert "hunter2" not in caught.value.message + caught.value.hint
 
@@ -137,7 +137,7 @@ class TestRedfish:
     def test_nobody_there(self, machine: Machine) -> None:
         with socket.create_server(("127.0.0.1", 0)) as closed:
             endpoint = Endpoint(*closed.getsockname())
-        with pytest.raises(BmcError, match="does not answer: Connection refused"):
+        with pytest.raises(BmcError, match="did not respond: Connection refused"):
             machine.bmc(endpoint=endpoint).status()
 
     def test_an_authority_that_is_not_there(self, machine: Machine, tmp_path: Path) -> None:
@@ -234,13 +234,16 @@ class TestOddAnswers:
     @pytest.mark.parametrize(
         ("answer", "message"),
         [
-            (http(b"<html>"), "something that is not JSON"),
-            (http([]), "something that is no object"),
-            (http({"error": {"message": "busy"}}, "503 Service Unavailable"), "HTTP 503: busy"),
+            (http(b"<html>"), "returned invalid JSON"),
+            (http([]), "did not return a JSON object"),
+            (
+                http({"error": {"message": "busy"}}, "503 Service Unavailable"),
+                "HTTP 503 for /redfish/v1/Systems/1: busy",
+            ),
             (http({}, "302 Found"), "HTTP 302"),
-            (http({}, "403 Forbidden"), "refuses our login"),
-            (b"", "does not answer"),
-            (b"SSH-2.0-x\r\n", "does not answer"),
+            (http({}, "403 Forbidden"), "rejected the login"),
+            (b"", "did not respond"),
+            (b"SSH-2.0-x\r\n", "did not respond"),
         ],
     )
     def test_what_is_not_understood_is_an_error(self, odd: Callable[..., Odd], answer: bytes, message: str) -> None:
@@ -249,12 +252,12 @@ class TestOddAnswers:
 
     def test_one_that_drips_is_given_up_on(self, odd: Callable[..., Odd]) -> None:
         began = time.monotonic()
-        with pytest.raises(BmcError, match="no answer in time"):
+        with pytest.raises(BmcError, match="timed out"):
             odd(http(SYSTEM), drip=0.3).bmc.status()
         assert time.monotonic() - began < 3
 
     def test_an_order_without_an_answer_is_an_unknown_outcome(self, odd: Callable[..., Odd]) -> None:
-        with pytest.raises(OutcomeUnknown, match="took the order and did not answer"):
+        with pytest.raises(OutcomeUnknown, match=r"did not confirm the power command"):
             odd(http(SYSTEM), b"").bmc.off()
 
     def test_an_order_that_is_refused_is_none(self, odd: Callable[..., Odd]) -> None:
@@ -272,7 +275,7 @@ class TestOddAnswers:
         members = [{"@odata.id": f"/redfish/v1/Systems/{name}"} for name in ("A", "B")]
         one = odd(first=(ROOT, {"Members": members}))
         one.bmc = RedfishBmc("pve02", replace(one.bmc._entry, system=""), lambda: "p", time.time)
-        with pytest.raises(BmcError, match=r"has 2 systems \(A, B\), not one"):
+        with pytest.raises(BmcError, match=r"manages 2 systems \(A, B\), but exactly one was expected"):
             one.bmc.status()
 
     @pytest.mark.parametrize("status", [301, 302, 307, 308])
@@ -301,13 +304,17 @@ class TestOddAnswers:
     def test_it_is_followed_to_no_other_place(self, odd: Callable[..., Odd]) -> None:
         other = odd(http(SYSTEM), first=())
         port = other.bmc._entry.endpoint.port
-        for location in (f"https://127.0.0.1:{port}/redfish/v1/", f"//127.0.0.1:{port}/", f"http://127.0.0.1:{port}/"):
-            with pytest.raises(BmcError, match="which is not followed"):
+        for location in (
+            f"https://127.0.0.1:{port}/redfish/v1/",
+            f"//127.0.0.1:{port}/redfish/v1",
+            f"http://127.0.0.1:{port}/",
+        ):
+            with pytest.raises(BmcError, match="which was not followed"):
                 odd(http({}, "308 Moved", location=location), first=()).bmc.status()
         assert other.asked == []
 
     def test_one_that_sends_us_in_circles_is_left(self, odd: Callable[..., Odd]) -> None:
-        with pytest.raises(BmcError, match="sends us on and on"):
+        with pytest.raises(BmcError, match="sent too many HTTP redirects"):
             odd(*[http({}, "308 Moved", location="/redfish/v1/")] * 6, first=()).bmc.status()
 
 

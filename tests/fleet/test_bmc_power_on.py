@@ -68,10 +68,10 @@ def test_it_is_ordered_by_the_word_that_is_offered(machine: Machine, offers: lis
     [
         (
             {"target": "/reset", "ResetType@Redfish.AllowableValues": ["ForceOff"]},
-            "cannot switch it on; it offers Forc",
+            "does not support powering on; supported reset types: Forc",
         ),
-        ({}, "offers no reset"),
-        (None, "offers no reset"),
+        ({}, "does not provide the Redfish action"),
+        (None, "does not provide the Redfish action"),
     ],
 )
 def test_one_that_cannot_says_so_and_is_asked_for_nothing(machine: Machine, reset: Any, why: str) -> None:

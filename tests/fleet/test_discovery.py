@@ -119,7 +119,7 @@ def test_a_dead_member_is_listed_with_what_the_others_know(site: Site, hosts: Pa
     report = found(site, hosts, cluster.first.endpoint)
 
     assert report.nodes[2].address == ""
-    assert report.nodes[2].note.startswith("cannot be reached: ")
+    assert report.nodes[2].note.startswith("is unreachable: ")
     assert str(load(hosts).nodes[2].endpoint) == "127.0.0.13:22"
 
 
@@ -148,7 +148,7 @@ def test_two_nodes_that_vouch_for_different_keys(site: Site, hosts: Path) -> Non
 
     error = refused(site, hosts, cluster.first.endpoint)
 
-    assert error.message.startswith("pve01 and pve02 vouch for different host keys of pve03")
+    assert error.message.startswith("pve01 and pve02 have different SSH host keys for pve03")
     assert error.exit_code == 3
 
 
@@ -156,7 +156,7 @@ def test_what_is_no_proxmox_ve(site: Site, hosts: Path) -> None:
     cluster = Cluster(site)
     cluster["pve01"].overrides["pveversion"] = (127, "", "sh: 1: pveversion: not found")
 
-    assert "127.0.0.1 is no Proxmox VE" in refused(site, hosts, cluster.first.endpoint).message
+    assert "127.0.0.1 is not a Proxmox VE" in refused(site, hosts, cluster.first.endpoint).message
 
 
 def test_a_node_in_no_cluster(site: Site, hosts: Path) -> None:
@@ -165,7 +165,7 @@ def test_a_node_in_no_cluster(site: Site, hosts: Path) -> None:
 
     error = refused(site, hosts, cluster.first.endpoint)
 
-    assert "is in no cluster yet" in error.message
+    assert "is not in a cluster yet" in error.message
     assert "cluster.wizard" in error.hint
 
 
@@ -184,7 +184,13 @@ def test_by_its_fingerprint_it_is_trusted_and_the_file_still_asked_about(site: S
 
     error = refused(site, hosts, cluster.first.endpoint, yes=False, fingerprint=key.fingerprint)
 
-    assert (error.message, error.exit_code) == ("nothing was written: there is no terminal to ask on", 3)
+    assert (error.message, error.exit_code) == (
+        (
+            "/dev/shm/stB/test_by_its_fingerprint_it_is_0/config/hosts.toml was not written: there is no "
+            "terminal to ask for confirmation"
+        ),
+        3,
+    )
 
 
 def test_a_name_that_another_cluster_has(site: Site, hosts: Path) -> None:
@@ -194,7 +200,7 @@ def test_a_name_that_another_cluster_has(site: Site, hosts: Path) -> None:
 
     error = refused(site, hosts, cluster.first.endpoint)
 
-    assert error.message == f"{hosts} has a node pve02 already, in cluster old"
+    assert error.message == f"{hosts} already has a node named pve02, in cluster old"
     hosts.write_text(f"{hosts.read_text()}{error.hint.rpartition(': ')[2]}\n")
     assert {one.name for one in found(site, hosts, cluster.first.endpoint).nodes} == {"pve01", "prod-pve02", "pve03"}
     assert {one.name: one.default for one in load(hosts).clusters} == {"old": False, "prod": False}
@@ -205,7 +211,7 @@ def test_another_cluster_of_the_same_name(site: Site, hosts: Path) -> None:
     hosts.parent.mkdir()
     hosts.write_text('clusters.prod.nodes.other.address = "127.0.0.99:1"\n')
 
-    assert "has another cluster called prod" in refused(site, hosts, cluster.first.endpoint).message
+    assert "has another cluster named prod" in refused(site, hosts, cluster.first.endpoint).message
 
 
 def test_the_cluster_that_was_meant_without_a_name_still_is(site: Site, hosts: Path) -> None:

@@ -108,7 +108,7 @@ def test_a_stuck_node_does_not_keep_the_process_from_ending() -> None:
     root = Path(__file__).parents[2]
     ended = subprocess.run([sys.executable, "-c", program], cwd=root, capture_output=True, text=True, timeout=20)
     assert (ended.returncode, ended.stderr) == (0, "")
-    assert "given up on" in ended.stdout
+    assert "timed out after" in ended.stdout
 
 
 def test_no_nodes_no_outcomes() -> None:

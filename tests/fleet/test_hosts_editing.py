@@ -135,7 +135,7 @@ def test_a_file_that_somebody_has_changed_meanwhile_stays_theirs(tmp_path: Path)
     file = read_hosts_file(path)
     path.write_text(ONE_LINERS)
 
-    with pytest.raises(Refused, match="has changed meanwhile"):
+    with pytest.raises(Refused, match="has not been overwritten"):
         file.write(file.changed([NEW])[0])
     assert path.read_text() == ONE_LINERS
 

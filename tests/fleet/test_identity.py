@@ -123,26 +123,26 @@ class TestPassphrases:
         for _ in range(3):
             error = keyring.identity(path)
             assert isinstance(error, KeyFileError)
-            assert "is encrypted and there is no passphrase" in str(error)
-            assert error.hint == f"ssh-add {path} unlocks it once"
+            assert "is encrypted, and no passphrase" in str(error)
+            assert error.hint == f"load the key into ssh-agent: ssh-add {path}"
         assert asked == [path]
 
     @pytest.mark.parametrize("kind", KINDS)
     def test_a_wrong_one(self, tmp_path: Path, kind: str) -> None:
         path = written(tmp_path / "id", kind, secret=SECRET)
-        assert str(refused(path, lambda _path: "wrong")) == f"the passphrase does not open the private key {path}"
+        assert str(refused(path, lambda _path: "wrong")) == f"incorrect passphrase for the private key {path}"
 
 
 class TestNoKey:
     @pytest.mark.parametrize(
         ("content", "says", "advises"),
         [
-            (b"ssh-ed25519 AAAA me\n", "is a public key", "name the private one"),
+            (b"ssh-ed25519 AAAA me\n", "is a public key", "specify the private key"),
             (b"PuTTY-User-Key-File-3: ssh-ed25519\n", "is a PuTTY key", "puttygen"),
-            (b"", "is not a private key", "`identity` in hosts.toml"),
-            (b"\x00\xff\x00", "is not a private key", "`identity` in hosts.toml"),
-            (armoured("OPENSSH"), "no private key that can be used", "ssh-keygen"),
-            (armoured("RSA"), "no private key that can be used", "ssh-keygen"),
+            (b"", "is not a private key", "specify the private key with 'identity' in hosts.toml"),
+            (b"\x00\xff\x00", "is not a private key", "specify the private key with 'identity' in hosts.toml"),
+            (armoured("OPENSSH"), "invalid or has an unsupported format", "ssh-keygen"),
+            (armoured("RSA"), "invalid or has an unsupported format", "ssh-keygen"),
         ],
     )
     def test_other_files(self, tmp_path: Path, content: bytes, says: str, advises: str) -> None:
@@ -155,11 +155,11 @@ class TestNoKey:
 
     def test_a_format_that_paramiko_does_not_read(self, tmp_path: Path) -> None:
         path = written(tmp_path / "id", "ssh-rsa", PKCS8)
-        assert refused(path).hint == f"ssh-keygen -p -f {path} converts older formats"
+        assert refused(path).hint == f"if the key has an older format, convert it: ssh-keygen -p -f {path}"
 
     def test_missing_and_unreadable(self, tmp_path: Path) -> None:
         assert "does not exist" in str(refused(tmp_path / "id"))
-        assert "cannot be read: Is a directory" in str(refused(tmp_path))
+        assert "could not be read: Is a directory" in str(refused(tmp_path))
 
 
 class TestAgent:
@@ -213,5 +213,5 @@ class TestAgent:
         subprocess.run(["ssh-keygen", "-q", "-p", "-N", SECRET, "-f", str(path)], check=True, capture_output=True)
         identity = loaded(path)
         subprocess.run(["ssh-add", "-q", "-D"], check=True, capture_output=True)
-        with pytest.raises(KeyFileError, match="does not hold the key any more"), identity.offered():
+        with pytest.raises(KeyFileError, match="no longer holds the private key"), identity.offered():
             pass

@@ -124,7 +124,7 @@ class TestWhatItSays:
         text = NODE + '[clusters.prod.snapshots.daily]\nguests = "@tag-prod"\nkeep_daily = 7\nolder_than = "2d"\n'
         daily = SnapshotPolicy("daily", "@tag-prod", keep_daily=7, older_than="2d")
         assert loaded(tmp_path, text).clusters[0].policy.snapshots == (daily,)
-        with pytest.raises(InventoryError, match=r"snapshots\.daily\.keep_daily: must not be less than 0"):
+        with pytest.raises(InventoryError, match=r"snapshots\.daily\.keep_daily: must not be negative"):
             loaded(tmp_path, text.replace("7", "-7"))
 
     def test_the_least_that_makes_a_bmc(self, tmp_path: Path) -> None:
@@ -203,15 +203,15 @@ class TestSelect:
         more = '[clusters.test.nodes.t1]\naddress = "10.0.2.11"\npve_name = "pve01"\n'
         inventory = loaded(tmp_path, TWO + more)
 
-        with pytest.raises(UsageError, match="the name of 2 nodes") as caught:
+        with pytest.raises(UsageError, match="matches 2 nodes") as caught:
             select(inventory, ["pve01.example.net"])
 
-        assert caught.value.hint == "say pve01 or t1"
+        assert caught.value.hint == "specify pve01 or t1"
         assert [node.name for node in select(inventory, ["pve01"])] == ["pve01"]
 
     def test_a_namesake_in_another_domain_is_another_machine(self, tmp_path: Path) -> None:
         inventory = loaded(tmp_path, '[clusters.c.nodes."web.berlin.test"]\naddress = "10.0.1.18"\n')
-        with pytest.raises(UsageError, match=r"no node 'web\.paris\.test'"):
+        with pytest.raises(UsageError, match=r"node 'web\.paris\.test' is not defined"):
             select(inventory, ["web.paris.test"])
 
     @pytest.mark.parametrize(
@@ -219,10 +219,10 @@ class TestSelect:
         [
             (["pve1"], "did you mean pve01?"),
             (["@rak"], "did you mean @rack?"),
-            (["rack"], "write @rack"),
-            (["root@pve01"], "only names of hosts.toml"),
-            (["pve01:22"], "only names of hosts.toml"),
-            (["zzz"], "known: pve01, pve02"),
+            (["rack"], "use @rack"),
+            (["root@pve01"], "use a node name from hosts.toml"),
+            (["pve01:22"], "use a node name from hosts.toml"),
+            (["zzz"], "known names: pve01, pve02"),
             ([" ", ""], "known nodes: pve01, pve02"),
         ],
     )

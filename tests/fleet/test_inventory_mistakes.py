@@ -15,55 +15,67 @@ MISTAKES = {
     "unknown table": ("[hosts]\n" + NODE, "hosts: unknown key", "did you mean known_hosts?"),
     "a key without a name": (NODE + '"" = 1', 'pve01."": unknown key', "known keys"),
     "unknown key far from all": (NODE + "x = 1", "pve01.x: unknown key", "known keys: address, alternatives, links"),
-    "missing address": ("[clusters.c.nodes.n]\n", "clusters.c.nodes.n.address: missing", "no default"),
+    "missing address": (
+        "[clusters.c.nodes.n]\n",
+        "clusters.c.nodes.n.address: required key is missing",
+        "add the node's IP",
+    ),
     "number for text": (
         "[clusters.c.nodes.n]\naddress = 1",
-        "clusters.c.nodes.n.address: must be text in quotes, not a number",
+        "clusters.c.nodes.n.address: must be a quoted string, not an integer",
         "",
     ),
-    "text for a number": (NODE + 'port = "22"', "pve01.port: must be a whole number, not text", ""),
-    "true for a number": (NODE + "port = true", "pve01.port: must be a whole number, not true or false", ""),
-    "fraction for a port": (NODE + "port = 22.5", "pve01.port: must be a whole number", ""),
+    "text for a number": (NODE + 'port = "22"', "pve01.port: must be an integer, not a string", ""),
+    "true for a number": (NODE + "port = true", "pve01.port: must be an integer, not a boolean", ""),
+    "fraction for a port": (NODE + "port = 22.5", "pve01.port: must be an integer", ""),
     "a date": (
         NODE + "[clusters.prod.policy]\nconnect_seconds = 2024-01-01",
         "clusters.prod.policy.connect_seconds: must be a number, not a date or time",
         "",
     ),
-    "value for a table": ("clusters = 3", "clusters: must be a table, not a number", ""),
+    "value for a table": ("clusters = 3", "clusters: must be a table, not an integer", ""),
     "list for a table": ("[clusters.c]\nnodes = []", "clusters.c.nodes: must be a table, not a list", ""),
-    "alternatives as text": (NODE + 'alternatives = "x"', "pve01.alternatives: must be a list, not text", ""),
-    "no cluster": ("[clusters]", "clusters: there is no cluster", "[clusters.NAME]"),
+    "alternatives as text": (NODE + 'alternatives = "x"', "pve01.alternatives: must be a list, not a string", ""),
+    "no cluster": ("[clusters]", "clusters: no cluster is defined", "[clusters.NAME]"),
     "empty cluster": ("[clusters.c.nodes]", "clusters.c.nodes: the cluster has no node", "[clusters.c.nodes.NODE]"),
     "two defaults": (
         TWO + "[clusters.prod]\ndefault = true\n[clusters.b]\ndefault = true\n[clusters.b.nodes.x]\naddress = 'x'",
-        "clusters.b.default: prod is the default already",
-        "one cluster at most",
+        "clusters.b.default: prod is already the default cluster",
+        "for only one cluster",
     ),
     "the same alias in two clusters": (
         NODE + "[clusters.b.nodes.pve01]\naddress = 'x'",
-        "clusters.b.nodes.pve01: cluster prod has a node of that name already",
+        "clusters.b.nodes.pve01: cluster prod already has a node with this name",
         "pve_name",
     ),
     "the same pve_name twice in a cluster": (
         TWO + "pve_name = 'pve01'",
-        "clusters.prod.nodes.pve02.pve_name: pve01 has the same name in the cluster",
+        "clusters.prod.nodes.pve02.pve_name: pve01 has the same Proxmox VE node name",
         "uname -n",
     ),
     "one address for two nodes": (
         NODE + "[clusters.prod.nodes.pve02]\naddress = '10.0.1.11:22'",
-        "clusters.prod.nodes.pve02: 10.0.1.11:22 is the address of pve01 already",
+        "clusters.prod.nodes.pve02: 10.0.1.11:22 is already the address of pve01",
         "",
     ),
-    "unknown member": (TWO + "[groups]\nr = ['pve03']", "groups.r: there is no node 'pve03'", "did you mean pve0"),
+    "unknown member": (TWO + "[groups]\nr = ['pve03']", "groups.r: node 'pve03' is not defined", "did you mean pve0"),
     "empty group": (TWO + "[groups]\nr = []", "groups.r: the group is empty", ""),
-    "group named as a cluster": (TWO + "[groups]\nprod = ['pve01']", "groups.prod: a cluster has that name", "rename"),
+    "group named as a cluster": (
+        TWO + "[groups]\nprod = ['pve01']",
+        "groups.prod: a cluster already has this name",
+        "rename",
+    ),
     "unknown gateway": (
         NODE + "gateway = 'basion'\n[gateways.bastion]\naddress = 'b'",
-        "clusters.prod.nodes.pve01.gateway: there is no gateway 'basion'",
+        "clusters.prod.nodes.pve01.gateway: gateway 'basion' is not defined",
         "did you mean bastion?",
     ),
-    "gateway named as a node": (NODE + "[gateways.pve01]\naddress = 'b'", "a gateway has that name already", "by name"),
-    "user in an address": ("[clusters.c.nodes.n]\naddress = 'root@n'", "nodes.n.address: a user name does not", "HOST"),
+    "gateway named as a node": (NODE + "[gateways.pve01]\naddress = 'b'", "a gateway already has this name", "by name"),
+    "user in an address": (
+        "[clusters.c.nodes.n]\naddress = 'root@n'",
+        "nodes.n.address: an address must not contain a user name",
+        "HOST",
+    ),
     "no such port": ("[clusters.c.nodes.n]\naddress = 'n:70000'", "nodes.n.address: 70000 is not a TCP port", "HOST"),
     "empty port": ("[clusters.c.nodes.n]\naddress = 'n:'", "nodes.n.address: '' is not a TCP port", "HOST:PORT"),
     "port 0": (NODE + "port = 0", "pve01.port: 0 is not a TCP port", ""),
@@ -71,151 +83,177 @@ MISTAKES = {
     "half an IPv4 address": ("[clusters.c.nodes.n]\naddress = '10.0.1'", "neither an IP address nor a host name", ""),
     "empty address": ("[clusters.c.nodes.n]\naddress = ''", "neither an IP address nor a host name", ""),
     "port on a link": (NODE + "links = ['10.0.2.1:22']", "pve01.links.0: '10.0.2.1:22' is neither", ""),
-    "link 8": (NODE + "links = { 8 = '10.0.2.1' }", "pve01.links.8: corosync has links 0 to 7", ""),
-    "link named": (NODE + "links = { ring0 = '10.0.2.1' }", "ring0: corosync has links 0 to 7", ""),
-    "one address on two links": (NODE + "links = ['10.0.2.1', '10.0.2.1']", "links.1: 10.0.2.1 is another link's", ""),
+    "link 8": (
+        NODE + "links = { 8 = '10.0.2.1' }",
+        "pve01.links.8: a corosync link number must be between 0 and 7",
+        "",
+    ),
+    "link named": (
+        NODE + "links = { ring0 = '10.0.2.1' }",
+        "ring0: a corosync link number must be between 0 and 7",
+        "",
+    ),
+    "one address on two links": (
+        NODE + "links = ['10.0.2.1', '10.0.2.1']",
+        "links.1: 10.0.2.1 is already used by another link",
+        "",
+    ),
     "no time at all": (
         NODE + "[clusters.prod.policy]\nconnect_seconds = 0",
-        "connect_seconds: must be more than 0",
+        "connect_seconds: must be greater than 0",
         "",
     ),
     "longer than anybody waits": (
         NODE + "[clusters.prod.policy]\nconnect_seconds = 1e300",
-        "clusters.prod.policy.connect_seconds: must be 86400 at most",
+        "clusters.prod.policy.connect_seconds: must be at most 86400",
         "",
     ),
     "ages": (
         NODE + "[clusters.prod.policy]\nrpo_seconds = 1e300",
-        "policy.rpo_seconds: must be 1000000000 at most",
+        "policy.rpo_seconds: must be at most 1000000000",
         "",
     ),
-    "for ever": (NODE + "[clusters.prod.policy]\ncommand_seconds = inf", "command_seconds: must be more than 0", ""),
-    "blank in a name": ("[clusters.c.nodes.'a b']\naddress = 'x'", 'clusters.c.nodes."a b": ', "as typed after -H"),
-    "empty user": (NODE + "user = ''", "pve01.user: '' is not a login name", ""),
-    "empty identity": (NODE + "identity = ''", "pve01.identity: is empty", "leave the key out"),
-    "nobody's home": (NODE + "identity = '~nobody-of-that-name/id'", "~nobody-of-that-name is nobody's home", ""),
+    "for ever": (NODE + "[clusters.prod.policy]\ncommand_seconds = inf", "command_seconds: must be greater than 0", ""),
+    "blank in a name": (
+        "[clusters.c.nodes.'a b']\naddress = 'x'",
+        'clusters.c.nodes."a b": ',
+        "use only letters, digits",
+    ),
+    "empty user": (NODE + "user = ''", "pve01.user: '' is not a valid user name", ""),
+    "empty identity": (NODE + "identity = ''", "pve01.identity: must not be empty", "remove the key"),
+    "no such home directory": (NODE + "identity = '~nobody-of-that-name/id'", "~nobody-of-that-name: no such home", ""),
     "unknown bmc": (
         NODE + "[clusters.prod.nodes.pve01.bmc]\ntype = 'ilo'\naddress = 'x'\nuser = 'u'",
-        "pve01.bmc.type: 'ilo' is not known",
+        "pve01.bmc.type: unknown BMC type 'ilo'",
         '"ipmitool" or "redfish"',
     ),
-    "a password": (
+    "plain-text passwords are not allowed": (
         NODE + "bmc = {type='ipmitool', address='x', user='u', password='hunter2'}",
-        'pve01.bmc.password: must be "prompt" or a table of one of env, file, command',
+        'pve01.bmc.password: must be "prompt" or a table with one of env, file or command',
         "",
     ),
     "two passwords": (
         NODE + "bmc = {type='ipmitool', address='x', user='u', password={env='P', command=['p']}}",
-        'pve01.bmc.password: must be "prompt" or a table of one of env, file, command',
+        'pve01.bmc.password: must be "prompt" or a table with one of env, file or command',
         "",
     ),
     "a password as a variable": (
         NODE + "bmc = {type='ipmitool', address='x', user='u', password={env='hunter 2'}}",
-        "pve01.bmc.password.env: is not the name of an environment variable",
+        "pve01.bmc.password.env: not a valid environment variable name",
         "",
     ),
     "no command": (
         NODE + "bmc = {type='ipmitool', address='x', user='u', password={command=[]}}",
-        "pve01.bmc.password.command: is empty",
+        "pve01.bmc.password.command: must not be empty",
         "pass",
     ),
     "an option as a user": (
         NODE + "bmc = {type='ipmitool', address='x', user='-P'}",
-        "pve01.bmc.user: '-P' is not a login name",
+        "pve01.bmc.user: '-P' is not a valid user name",
         "",
     ),
     "fingerprint of something else": (
         NODE + "bmc = {type='redfish', address='x', user='u', fingerprint='SHA1:00'}",
-        "pve01.bmc.fingerprint: is not the SHA-256 of a certificate",
+        "pve01.bmc.fingerprint: not a valid SHA-256 certificate fingerprint",
         "64 hex digits",
     ),
     "two ways to trust": (
         NODE + f"bmc = {{type='redfish', address='x', user='u', cafile='c', fingerprint='{'00' * 32}'}}",
         "pve01.bmc: both cafile and fingerprint are set",
-        "keep one",
+        "remove one",
     ),
     "certificate for ipmi": (
         NODE + "bmc = {type='ipmitool', address='x', user='u', cafile='c'}",
-        "pve01.bmc.cafile: only Redfish has that",
-        "leave the key out",
+        "pve01.bmc.cafile: only valid for a Redfish BMC",
+        "remove the key",
     ),
     "a path as a system": (
         NODE + "bmc = {type='redfish', address='x', user='u', system='1/../2'}",
-        "pve01.bmc.system: '1/../2' is not the id of a system",
+        "pve01.bmc.system: '1/../2' is not a valid Redfish system ID",
         "",
     ),
     "silence as evidence": (
         NODE + "[clusters.prod.policy]\nevidence = 'E1'",
-        "prod.policy.evidence: E1 never suffices: a node that is only cut off is silent too",
+        (
+            "prod.policy.evidence: evidence level E1 cannot confirm that a node is down: an isolated node is "
+            "unresponsive too"
+        ),
         "E2, E3 or E4",
     ),
-    "no evidence": (NODE + "[clusters.prod.policy]\nevidence = 'none'", "evidence: 'none' is no level", "E2, E3 or E4"),
+    "no evidence": (
+        NODE + "[clusters.prod.policy]\nevidence = 'none'",
+        "evidence: 'none' is not an evidence level",
+        "E2, E3 or E4",
+    ),
 }
 
 
 SHOWN = {
     "a node that is an address": (
         '[clusters.prod.nodes]\nalpha = "10.0.1.11"',
-        'write in line 2: alpha.address = "10.0.1.11"',
+        'change line 2 to: alpha.address = "10.0.1.11"',
     ),
     "two mistakes in one line": (
         "[clusters.prod.nodes]\nalpha = 'root@10.0.1.11'",
-        'write in line 2: alpha.address = "10.0.1.11"',
+        'change line 2 to: alpha.address = "10.0.1.11"',
     ),
     "nodes without a cluster": (
         "[nodes.pve01]\naddress = '10.0.1.11'\n[nodes.pve02]\naddress = '10.0.1.12'",
-        "write in line 1: [clusters.NAME.nodes.pve01], and so in line 3",
+        "change line 1 to: [clusters.NAME.nodes.pve01] (make the same change in line 3)",
     ),
-    "a node without a cluster": ("[pve01]\naddress = '10.0.1.11'", "write in line 1: [clusters.NAME.nodes.pve01]"),
+    "a node without a cluster": ("[pve01]\naddress = '10.0.1.11'", "change line 1 to: [clusters.NAME.nodes.pve01]"),
     "a node right in its cluster": (
         "[clusters.prod]\n[clusters.prod.pve01]\naddress = '10.0.1.11'",
-        "write in line 2: [clusters.prod.nodes.pve01]",
+        "change line 2 to: [clusters.prod.nodes.pve01]",
     ),
-    "a cluster at the top": ("[prod.nodes.pve01]\naddress = 'x'", "write in line 1: [clusters.prod.nodes.pve01]"),
+    "a cluster at the top": ("[prod.nodes.pve01]\naddress = 'x'", "change line 1 to: [clusters.prod.nodes.pve01]"),
     "misspelt heading": (
         "[cluster.prod.nodes.pve01]\naddress = 'x'",
-        "did you mean clusters? write in line 1: [clusters.prod.nodes.pve01]",
+        "did you mean clusters? change line 1 to: [clusters.prod.nodes.pve01]",
     ),
     "misspelt key": (
         "[clusters.c.nodes.n]\nadress = 'x'  # the first",
-        'did you mean address? write in line 2: address = "x"',
+        'did you mean address? change line 2 to: address = "x"',
     ),
-    "dotted key": ("clusters.c.nodes.n.ip = 'x'", 'write in line 1: clusters.c.nodes.n.address = "x"'),
+    "dotted key": ("clusters.c.nodes.n.ip = 'x'", 'change line 1 to: clusters.c.nodes.n.address = "x"'),
     "names alone": (
         "[clusters.c]\nnodes = ['a', 'b']",
-        'write in line 2: nodes = { a = { address = "a" }, b = { address = "b" } }',
+        'change line 2 to: nodes = { a = { address = "a" }, b = { address = "b" } }',
     ),
-    "text for a number": (NODE + 'port = "22"', "write in line 3: port = 22"),
-    "text for a list": (NODE + "links = 'a, b'", 'write in line 3: links = ["a", "b"]'),
-    "text for yes": (NODE + "[clusters.prod]\ndefault = 'yes'", "write in line 4: default = true"),
+    "text for a number": (NODE + 'port = "22"', "change line 3 to: port = 22"),
+    "text for a list": (NODE + "links = 'a, b'", 'change line 3 to: links = ["a", "b"]'),
+    "text for yes": (NODE + "[clusters.prod]\ndefault = 'yes'", "change line 4 to: default = true"),
     "copied from ip addr": (
         NODE + "alternatives = [\n  '10.0.1.12/24',\n]",
-        'write in line 3: alternatives = ["10.0.1.12"]',
+        'change line 3 to: alternatives = ["10.0.1.12"]',
     ),
     "copied from a browser": (
         "[clusters.c.nodes.n]\naddress = 'https://10.0.1.11:8006/#v1'",
-        'write in line 2: address = "10.0.1.11"',
+        'change line 2 to: address = "10.0.1.11"',
     ),
-    "links by corosync's names": (NODE + "links = { ring1 = 'a' }", 'write in line 3: links = { 1 = "a" }'),
+    "links by corosync's names": (NODE + "links = { ring1 = 'a' }", 'change line 3 to: links = { 1 = "a" }'),
     "misspelt member": (
         TWO + "[clusters.b.nodes.alpha]\naddress = 'x'\n[groups]\nr = ['alhpa', 'pve01']",
-        'did you mean alpha? write in line 8: r = ["alpha", "pve01"]',
+        'did you mean alpha? change line 8 to: r = ["alpha", "pve01"]',
     ),
     "one password in an inline table": (
         NODE + "bmc = {type='ipmitool', address='x', user='u', password='hunter2'}",
-        'write in line 3: bmc = { type = "ipmitool", address = "x", user = "u", password = "prompt" }',
+        'change line 3 to: bmc = { type = "ipmitool", address = "x", user = "u", password = "prompt" }',
     ),
 }
 """Files, and the end of the hint: the line that stands there with the operator's own values, as it should be."""
 TWICE = {
-    "a node": (TWO + NODE, "lines 1 and 5: [clusters.prod.nodes.pve01] stands there twice"),
-    "a key": (NODE + "user = 'a'\nuser = 'b'", "lines 3 and 4: user stands there twice"),
+    "a node": (TWO + NODE, "lines 1 and 5: [clusters.prod.nodes.pve01] is defined twice"),
+    "the separate key 'user'": (NODE + "user = 'a'\nuser = 'b'", "lines 3 and 4: user is defined twice"),
     "a node of two clusters": (
         NODE + "\n[clusters.b.nodes.pve01]\naddress = 'x'",
         "lines 1 and 4: clusters.b.nodes.pve01: cluster prod",
     ),
-    "an address": (TWO.replace("12", "11"), "lines 1 and 3: clusters.prod.nodes.pve02: 10.0.1.11:22 is the address of"),
-    "a group": (TWO + "[groups]\nprod = ['pve01']", "lines 1 and 6: groups.prod: a cluster has that name already"),
+    "an address": (
+        TWO.replace("12", "11"),
+        "lines 1 and 3: clusters.prod.nodes.pve02: 10.0.1.11:22 is already the address of",
+    ),
+    "a group": (TWO + "[groups]\nprod = ['pve01']", "lines 1 and 6: groups.prod: a cluster already has this name"),
 }
 
 
@@ -259,7 +297,7 @@ class TestMistakes:
 
     @pytest.mark.parametrize("text", ["known_hosts = 'x'\nclusters = = 1\n", "known_hosts = 'x'\n[clusters"])
     def test_not_toml_names_the_line(self, tmp_path: Path, text: str) -> None:
-        with pytest.raises(InventoryError, match=r"hosts\.toml: line 2: not TOML: "):
+        with pytest.raises(InventoryError, match=r"hosts\.toml: line 2: invalid TOML: "):
             loaded(tmp_path, text)
 
     def test_a_password_that_stands_there_all_the_same_is_not_repeated(self, tmp_path: Path) -> None:
@@ -279,5 +317,5 @@ class TestMistakes:
         assert "PVEFLEET_HOSTS" in caught.value.hint
 
     def test_a_folder_in_its_place(self, tmp_path: Path) -> None:
-        with pytest.raises(InventoryError, match="cannot be read: Is a directory"):
+        with pytest.raises(InventoryError, match="could not be read: Is a directory"):
             load(tmp_path)

@@ -69,7 +69,7 @@ class TestForms:
         assert known(path, "pve01") == ()
 
     def test_a_folder_in_its_place_is_an_error(self, tmp_path: Path) -> None:
-        with pytest.raises(HostKeysError, match="cannot be read: Is a directory") as caught:
+        with pytest.raises(HostKeysError, match=r"cannot read the SSH host keys in .*: Is a directory") as caught:
             read(tmp_path)
         assert caught.value.exit_code is ExitCode.USAGE
 
@@ -78,11 +78,11 @@ class TestLinesNotUnderstood:
     @pytest.mark.parametrize(
         ("line", "why"),
         [
-            ("pve01", "names, key type and key expected"),
-            (f"pve01 {ED}", "names, key type and key expected"),
-            ("pve01 ssh-ed25519 !!!", "the key is not base64"),
-            (f"pve01 ssh-rsa {ED}", "the key is not of the type ssh-rsa"),
-            ("pve01 ssh-ed25519 AAAA", "the key is not of the type ssh-ed25519"),
+            ("pve01", "expected host names, a key type and a key"),
+            (f"pve01 {ED}", "expected host names, a key type and a key"),
+            ("pve01 ssh-ed25519 !!!", "the key is not valid base64"),
+            (f"pve01 ssh-rsa {ED}", "the key does not match its declared type ssh-rsa"),
+            ("pve01 ssh-ed25519 AAAA", "the key does not match its declared type ssh-ed25519"),
             (f"@cert-authority * ssh-ed25519 {ED}", "host certificates (@cert-authority) are not supported"),
             (f"@trusted * ssh-ed25519 {ED}", "unknown marker @trusted"),
             ("\udcff ssh-ed25519 x", "can't decode"),
@@ -118,7 +118,9 @@ class TestAppend:
 
     def test_another_key_of_the_same_type_is_refused(self, path: Path) -> None:
         append(path, self.KEY)
-        with pytest.raises(HostKeysError, match="line 1 pins another ssh-ed25519 key under pve01: SHA256:") as caught:
+        with pytest.raises(
+            HostKeysError, match="line 1 has a different ssh-ed25519 host key for pve01: SHA256:"
+        ) as caught:
             append(path, HostKey("pve01", "ssh-ed25519", OTHER))
         assert "remove that line first" in caught.value.hint
 
@@ -129,7 +131,7 @@ class TestAppend:
 
     def test_where_nothing_can_be_written(self, tmp_path: Path) -> None:
         (tmp_path / "file").write_text("")
-        with pytest.raises(HostKeysError, match="cannot be written"):
+        with pytest.raises(HostKeysError, match="cannot write the SSH host keys"):
             append(tmp_path / "file" / "known_hosts", self.KEY)
 
     def test_many_at_once_lose_nothing(self, path: Path) -> None:

@@ -85,7 +85,7 @@ class TestResults:
         assert "/usr/sbin" in names["PATH"].split(":")
 
     def test_one_that_prints_without_end_is_stopped(self) -> None:
-        with pytest.raises(OutcomeUnknown, match="yes on pve01 printed more than 128 MB and was broken off"):
+        with pytest.raises(OutcomeUnknown, match="yes on pve01 printed more than 128 MB and was aborted"):
             NODE.run(("yes",), timeout=60)
 
 

@@ -55,7 +55,7 @@ def test_a_command_ends_with_its_own_exit_code_at_the_address_that_answers(site:
     ran = typed(site, node("pve01", closed_port(), server.endpoint), "pve01", "--", "echo 'a  b'; exit 7")
 
     assert (ran.returncode, ran.stdout) == (7, "a  b\n")
-    assert ran.stderr == f"note  pve01 is reached at {server.endpoint}\n"
+    assert ran.stderr == f"note  connecting to pve01 at {server.endpoint}\n"
 
 
 @needs_ssh
@@ -66,7 +66,7 @@ def test_through_a_gateway(site: Site) -> None:
     ran = typed(site, node("pve01", "10.0.1.1", more='gateway = "bastion"') + gateway, "pve01", "--", "echo here")
 
     assert (ran.returncode, ran.stdout) == (0, "here\n")
-    assert ran.stderr == "note  pve01 is reached at 10.0.1.1:22 via bastion\n"
+    assert ran.stderr == "note  connecting to pve01 at 10.0.1.1:22 via bastion\n"
 
 
 @needs_ssh
@@ -77,7 +77,7 @@ def test_past_a_peer_where_none_of_its_addresses_answers_here(site: Site) -> Non
     ran = typed(site, cut_off + node("pve02", peer.endpoint), "pve01", "--", "echo here")
 
     assert (ran.returncode, ran.stdout) == (0, "here\n")
-    assert ran.stderr == "note  pve01 is reached at 10.77.0.1:22 via pve02\n"
+    assert ran.stderr == "note  connecting to pve01 at 10.77.0.1:22 via pve02\n"
 
 
 @pytest.fixture
@@ -107,7 +107,7 @@ def test_where_no_way_leads_ssh_is_not_started(site: Site, recorder: Path, name:
     ran = typed(site, node("pve01", at), "pve01", programs=recorder)
 
     assert (ran.returncode, ran.stdout) == (11, "")
-    assert ran.stderr.startswith("error: pve01 cannot be reached: ")
+    assert ran.stderr.startswith("error: pve01 is unreachable: ")
 
 
 def test_without_an_ssh_it_says_so(site: Site, recorder: Path) -> None:
@@ -116,7 +116,7 @@ def test_without_an_ssh_it_says_so(site: Site, recorder: Path) -> None:
     ran = typed(site, node("pve01", server.endpoint), "pve01", programs=recorder)
 
     assert ran.returncode == 2
-    assert "error: ssh cannot be started: No such file or directory" in ran.stderr
+    assert "error: cannot start ssh: No such file or directory" in ran.stderr
 
 
 class Here:

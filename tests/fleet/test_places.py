@@ -84,7 +84,7 @@ def test_a_strangers_file_where_anybody_can_put_one_is_refused(tmp_path: Path, m
     assert found() == file, "in a folder of our own it can only have been put there by us"
 
     tmp_path.chmod(0o1777)
-    with pytest.raises(InventoryError, match="belongs to somebody else") as refused:
+    with pytest.raises(InventoryError, match="belongs to another user") as refused:
         found()
     assert refused.value.hint.endswith(f"PVEFLEET_HOSTS={file}")
     assert found(PVEFLEET_HOSTS=str(file)) == file

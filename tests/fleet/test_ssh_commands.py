@@ -88,7 +88,7 @@ class TestResults:
     def test_one_that_prints_without_end_is_broken_off(self, site: Site) -> None:
         node = site.node(site.server())
         error, _ = failure(OutcomeUnknown, node, "exec yes", timeout=100)
-        assert error.message == "sh on pve01 printed more than 128 MB and was broken off"
+        assert error.message == "sh on pve01 printed more than 128 MB and was aborted"
         assert sh(node, "echo on").stdout == b"on\n"
 
     def test_several_at_once_over_one_connection(self, site: Site) -> None:
@@ -151,7 +151,7 @@ class TestInput:
 class TestTimeLimit:
     def test_the_node_stops_it(self, site: Site) -> None:
         error, took = failure(TimedOut, site.node(site.server()), "sleep 30", timeout=0.3)
-        assert error.message == "sh on pve01 did not end within 0.3 s and was stopped"
+        assert error.message == "sh on pve01 timed out after 0.3 s and was stopped"
         assert took < 20
 
     def test_one_that_cleans_up_when_stopped_has_timed_out_whatever_it_ends_with(self, site: Site) -> None:
@@ -164,7 +164,7 @@ class TestTimeLimit:
 
     def test_something_left_behind_that_keeps_the_output_open_does_not_hold_us(self, site: Site) -> None:
         error, took = failure(TimedOut, site.node(site.server()), "setsid sleep 3 & exit 0", timeout=0.5)
-        assert error.message == "sh on pve01 ended with 0, but something it started kept its output open"
+        assert error.message == "sh on pve01 exited with code 0, but a child process kept its output open"
         assert took < 3
 
     def test_something_left_behind_that_goes_on_printing_does_not_hold_us_for_ever(self, site: Site) -> None:
@@ -198,8 +198,8 @@ class TestLostConnections:
     def test_lost_under_a_command(self, site: Site) -> None:
         node = site.node(site.server(command=Session.cut))
         error, took = failure(OutcomeUnknown, node, "touch x")
-        assert error.message == "the connection to pve01 was lost while sh ran; whether it took effect is not known"
-        assert "look again" in error.hint
+        assert error.message == "the connection to pve01 was lost while sh was running; the outcome is unknown"
+        assert "check the result" in error.hint
         assert took < 10
 
     def test_lost_between_exit_status_and_the_end_of_the_output(self, site: Site) -> None:
@@ -209,7 +209,7 @@ class TestLostConnections:
             session.cut()
 
         error, _ = failure(OutcomeUnknown, site.node(site.server(command=half_an_answer)), "cat x")
-        assert error.message.endswith("sh ended with 0, but its output is incomplete")
+        assert error.message.endswith("sh exited with code 0, but its output is incomplete")
 
     def test_ended_without_an_exit_status(self, site: Site) -> None:
         def killed(session: Session) -> None:
@@ -224,7 +224,7 @@ class TestLostConnections:
 
         node = site.node(site.server(command=freeze))
         error, took = failure(OutcomeUnknown, node, "touch x", timeout=0.2)
-        assert error.message == "pve01 stopped answering while sh ran; whether it took effect is not known"
+        assert error.message == "pve01 stopped responding while sh was running; the outcome is unknown"
         assert took < 6
 
     def test_a_loss_under_a_command_is_told_once_and_the_next_command_connects_anew(self, site: Site) -> None:
@@ -266,7 +266,7 @@ class TestNoChannel:
         error, _ = failure(Unreachable, node, "x")
         assert isinstance(error, Unreachable)
         assert error.reason is UnreachableReason.NO_SESSION
-        assert "opens no command channel" in error.message
+        assert "did not open a session" in error.message
 
     @pytest.mark.parametrize("site", ["paramiko"], indirect=True)
     def test_no_commands_allowed(self, site: Site) -> None:
@@ -290,7 +290,7 @@ class TestNoChannel:
         sh(node, ":")
         server.behaviour.session = "hang"
         error, took = failure(Unreachable, node, "touch x", timeout=60)
-        assert error.message == "pve01 does not answer any more: sh was not run"
+        assert error.message == "pve01 has stopped responding: sh was not run"
         assert took < 20
 
     @pytest.mark.parametrize("site", ["paramiko"], indirect=True)

@@ -48,8 +48,8 @@ class TestHostKeys:
         site.known_hosts.write_text("# nothing yet\n")
         error, _ = refusal(site.node(server))
         assert error.reason is Reason.HOST_KEY_UNKNOWN
-        assert error.message == f"pve01 cannot be reached: its host key is not in {site.known_hosts}"
-        assert "`fab -H pve01 cluster.trust`" in error.hint
+        assert error.message == f"pve01 is unreachable: its SSH host key is not in {site.known_hosts}"
+        assert "review and trust the host key: fab -H pve01 cluster.trust" in error.hint
         assert server.busiest == 0
 
     def test_a_key_pinned_for_another_name_does_not_count(self, site: Site) -> None:
@@ -65,7 +65,7 @@ class TestHostKeys:
         assert HOST_KEYS["stranger"].fingerprint in error.message
         assert f"{HOST_KEYS['pve01'].fingerprint} (ecdsa-sha2-nistp256, line 1)" in error.message
         assert f"remove line 1 of {site.known_hosts}" in error.hint
-        assert "`fab -H pve01 cluster.trust`" in error.hint
+        assert "run: fab -H pve01 cluster.trust" in error.hint
         assert server.logins == 0
         assert took < SLACK
 
@@ -82,7 +82,7 @@ class TestHostKeys:
         site.known_hosts.write_text("pve01 ssh-ed25519 nonsense\n")
         error, _ = refusal(site.node(site.server()))
         assert error.reason is Reason.HOST_KEY_UNKNOWN
-        assert "line 1: the key is not" in error.message
+        assert "line 1: the key does not match" in error.message
 
     def test_a_broken_line_elsewhere_does_no_harm(self, site: Site) -> None:
         site.known_hosts.write_text("nonsense\n" + site.known_hosts.read_text())
@@ -144,7 +144,7 @@ class TestRefusals:
         place = closed_port()
         error, took = refusal(site.connect(site.entry("pve01", place))[0])
         assert error.reason is Reason.REFUSED
-        assert error.message == f"pve01 cannot be reached: {place} refuses the connection: no sshd listens there"
+        assert error.message == f"pve01 is unreachable: {place}: connection refused (sshd is not listening)"
         assert error.tried == (str(place),)
         assert "systemctl start ssh" in error.hint
         assert took < SLACK
@@ -152,7 +152,7 @@ class TestRefusals:
     def test_a_name_that_does_not_resolve(self, site: Site) -> None:
         error, _ = refusal(site.connect(site.entry("pve01", Endpoint("no-such-host.invalid", 22)))[0])
         assert error.reason is Reason.NAME
-        assert "no-such-host.invalid:22 does not resolve" in error.message
+        assert "no-such-host.invalid:22: cannot resolve" in error.message
 
     def test_no_answer_to_tcp(self, site: Site) -> None:
         with socket.socket() as full:
@@ -167,15 +167,15 @@ class TestRefusals:
             for filler in fillers:
                 filler.close()
         assert error.reason is Reason.TIMEOUT
-        assert f"{place} does not answer" in error.message
+        assert f"{place}: SSH connection timed out" in error.message
         assert "console or BMC" in error.hint
         assert 0.5 < took < 0.6 + SLACK
 
     @pytest.mark.parametrize(
         ("greeting", "reason", "says"),
         [
-            ("silent", Reason.NO_BANNER, "accepts the connection, but its sshd does not speak"),
-            ("close", Reason.CLOSED, "closes the connection before a login"),
+            ("silent", Reason.NO_BANNER, "TCP connection accepted, but no SSH banner received"),
+            ("close", Reason.CLOSED, "SSH connection closed before authentication"),
         ],
     )
     def test_no_greeting(self, site: Site, greeting: str, reason: Reason, says: str) -> None:
@@ -187,9 +187,15 @@ class TestRefusals:
     @pytest.mark.parametrize(
         ("login", "seconds", "reason", "says", "advises"),
         [
-            ("reject", 5.0, Reason.AUTH_REJECTED, "does not accept the key", "node.prepare"),
-            ("hang", 1.5, Reason.AUTH_TIMEOUT, "does not decide whether to accept the key", "pmxcfs hangs"),
-            ("close", 5.0, Reason.CLOSED, "closes the connection during the login", "console or BMC"),
+            ("reject", 5.0, Reason.AUTH_REJECTED, "SSH key rejected (permission denied)", "node.prepare"),
+            (
+                "hang",
+                1.5,
+                Reason.AUTH_TIMEOUT,
+                "SSH authentication timed out",
+                "pmxcfs (/etc/pve), which holds authorized_keys, probably hangs",
+            ),
+            ("close", 5.0, Reason.CLOSED, "SSH connection closed during authentication", "console or BMC"),
         ],
     )
     def test_no_login(self, site: Site, login: str, seconds: float, reason: Reason, says: str, advises: str) -> None:
@@ -204,7 +210,7 @@ class TestRefusals:
         site.identity.unlink()
         error, _ = refusal(site.node(server))
         assert error.reason is Reason.KEY_FILE
-        assert error.message == f"pve01 cannot be reached: the private key {site.identity} does not exist"
+        assert error.message == f"pve01 is unreachable: the private key {site.identity} does not exist"
         assert server.busiest == 0
 
     def test_an_encrypted_key_is_asked_for_once_for_all_nodes(self, site: Site) -> None:

@@ -130,7 +130,7 @@ class TestAlternatives:
         refusing, mute = closed_port(), site.server(greeting="silent").endpoint
         error, _ = refusal(site.connect(site.entry("pve01", refusing, mute), seconds=1)[0])
         assert error.reason is Reason.NO_BANNER
-        assert error.message.endswith(f"(tried too: {refusing})")
+        assert error.message.endswith(f"(also tried: {refusing})")
         assert error.tried == (str(refusing), str(mute))
 
     def test_losers_of_the_race_are_hung_up_on(self, site: Site) -> None:
@@ -171,7 +171,7 @@ class TestGateway:
         entry = site.entry("pve01", Endpoint("10.0.1.1", 22), gateway="bastion")
         error, _ = refusal(site.connect(entry, gateways=(self.gateway(site, stranger.endpoint),))[0])
         assert error.reason is Reason.GATEWAY
-        assert "bastion cannot be reached" in error.message
+        assert "SSH gateway bastion is unreachable" in error.message
         assert stranger.logins == 0
 
     def test_all_nodes_behind_one_that_is_gone_hear_of_it_at_the_same_time(self, site: Site) -> None:

@@ -33,17 +33,17 @@ def test_line_ends_may_be_of_any_system(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ("a = 1\nport = " + "9" * 5000, "line 2: port: a number of 5000 digits"),
-        ("[t]\nport = 0x" + "f" * 5000, "t.port: a number of more than 64 bits"),
-        ("a = '" + "9" * 5000 + "d'", "a: a number of more than 1000 digits"),
-        ("a = [[1, -9223372036854775809]]", "a.1.2: a number of more than 64 bits"),
-        ("deep = " + "[" * 500 + "]" * 500, "more than 100 deep"),
-        ("deep = " + "[" * 101 + "]" * 101, "deep: tables or lists stand more than 100 deep"),
-        (".".join(["deep"] * 500) + " = 1", "deep: tables or lists stand more than 100 deep"),
-        ("a = 1\nb = = 1", "line 2: not TOML: "),
+        ("a = 1\nport = " + "9" * 5000, "line 2: port: number is too large (5000 digits)"),
+        ("[t]\nport = 0x" + "f" * 5000, "t.port: number does not fit in 64 bits"),
+        ("a = '" + "9" * 5000 + "d'", "a: number has more than 1000 digits"),
+        ("a = [[1, -9223372036854775809]]", "a.1.2: number does not fit in 64 bits"),
+        ("deep = " + "[" * 500 + "]" * 500, "more than 100 levels deep"),
+        ("deep = " + "[" * 101 + "]" * 101, "deep: tables or lists are nested more than 100 levels deep"),
+        (".".join(["deep"] * 500) + " = 1", "deep: tables or lists are nested more than 100 levels deep"),
+        ("a = 1\nb = = 1", "line 2: invalid TOML: "),
         (b"a = 1\n# caf\xe9", "line 2: not UTF-8 text"),
         ("a = 1".encode("utf-16"), "line 1: not UTF-8 text"),
-        ("a = 1\n" + "#" * 10_000_000, "has more than 10 MB"),
+        ("a = 1\n" + "#" * 10_000_000, "file is larger than 10 MB"),
     ],
 )
 def test_what_nobody_means(tmp_path: Path, text: str | bytes, says: str) -> None:
@@ -77,30 +77,30 @@ def test_a_sign_that_only_looks_right_is_named(tmp_path: Path, text: str, sign: 
 def test_a_line_that_is_none_is_shown_as_it_should_be(tmp_path: Path, line: str, right: str) -> None:
     error = refused(tmp_path / "f", f"a = [\n  1,\n]\n{line}\nb = 2\n")
 
-    assert ": line 4: not TOML: " in error.message
-    assert error.hint.endswith(f"write in line 4: {right}")
+    assert ": line 4: invalid TOML: " in error.message
+    assert error.hint.endswith(f"change line 4 to: {right}")
 
 
 @pytest.mark.parametrize("line", ["address =", "pve01", "passphrase = secret", "a = { b = c }", "<<<<<<< HEAD"])
 def test_nothing_is_proposed_where_nobody_can_tell(tmp_path: Path, line: str) -> None:
-    assert refused(tmp_path / "f", line).hint == "text stands in quotes, tables in [brackets]"
+    assert refused(tmp_path / "f", line).hint == "put strings in quotes and table names in [brackets]"
 
 
 def test_what_surrounds_a_file_in_a_chat_is_named(tmp_path: Path) -> None:
-    assert "leave the line out" in refused(tmp_path / "f", "```toml\na = 1\n```").hint
+    assert "a Markdown code fence, not TOML" in refused(tmp_path / "f", "```toml\na = 1\n```").hint
 
 
 def test_two_lines_that_say_the_same_are_named_also_with_tables_of_one_name(tmp_path: Path) -> None:
     several = "[[job]]\nid = 1\n[[job]]\nid = 2\n"
-    assert ": lines 4 and 5: id stands there twice" in refused(tmp_path / "f", f"{several}id = 3").message
+    assert ": lines 4 and 5: id is defined twice" in refused(tmp_path / "f", f"{several}id = 3").message
 
 
 def test_a_file_without_end_is_refused() -> None:
-    with pytest.raises(UsageError, match="/dev/zero: has more than 10 MB"):
+    with pytest.raises(UsageError, match="/dev/zero: file is larger than 10 MB"):
         read_toml(Path("/dev/zero"))
 
 
 def test_what_is_no_file(tmp_path: Path) -> None:
-    for path, says in ((tmp_path, "cannot be read: Is a directory"), (tmp_path / "none", "there is no such file")):
+    for path, says in ((tmp_path, "could not be read: Is a directory"), (tmp_path / "none", "no such file")):
         with pytest.raises(UsageError, match=says):
             read_toml(path)

@@ -54,9 +54,9 @@ def test_what_is_typed_comes_first(ask: Ask) -> None:
 @pytest.mark.parametrize(
     ("settings", "says"),
     [
-        ("ProxyCommand nc %h %p", "by a ProxyCommand"),
-        ("ProxyJump a,b", "through several machines: a,b"),
-        ("Prot 22", "does not take its own settings"),
+        ("ProxyCommand nc %h %p", "uses a ProxyCommand"),
+        ("ProxyJump a,b", "several jump hosts for .*: a,b"),
+        ("Prot 22", "rejected its configuration"),
     ],
 )
 def test_ways_that_are_not_taken(ask: Ask, settings: str, says: str) -> None:

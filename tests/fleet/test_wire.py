@@ -65,5 +65,5 @@ def test_its_background_children_are_stopped_with_it() -> None:
 
 @pytest.mark.parametrize(("argv", "seconds"), [((), 1.0), (("true",), 0.0), (("true",), -1.0)])
 def test_a_command_needs_a_program_and_a_time_limit(argv: tuple[str, ...], seconds: float) -> None:
-    with pytest.raises(ValueError, match="needs a program and a time limit"):
+    with pytest.raises(ValueError, match="needs a program and a timeout greater than 0"):
         request(argv, seconds)

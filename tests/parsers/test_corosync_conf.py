@@ -82,7 +82,7 @@ def test_a_node_can_be_taken_out() -> None:
 def test_the_last_of_two_equal_keys_is_in_force_as_in_corosync() -> None:
     conf = corosync_conf.read(TOTEM.replace("}", "  config_version: 8\n}") + NODELIST)
     assert conf.config_version == 8
-    assert corosync_conf.objections(conf) == ((4, "'config_version' stands twice in one section"),)
+    assert corosync_conf.objections(conf) == ((4, "'config_version' occurs twice in the same section"),)
 
 
 @pytest.mark.parametrize("name", ["pve-9.2/corosync_conf--twolinks", "made/corosync_conf--qdevice"])
@@ -96,16 +96,16 @@ def test_what_pvecm_wrote_is_already_canonical_and_nobody_objects(name: str) -> 
 def test_objections_name_the_lines_the_two_parsers_read_differently() -> None:
     text = next(case.text for case in CASES if "hand-edited" in str(case))
     assert corosync_conf.objections(corosync_conf.read(text)) == (
-        (2, "Proxmox VE wants 'name {', with a blank"),
-        (4, "Proxmox VE wants 'key: value', with a blank after the colon only"),
-        (5, "Proxmox VE wants 'key: value', with a blank after the colon only"),
-        (7, "corosync takes '#' and what follows as part of the value"),
+        (2, "Proxmox VE requires a space before the brace: 'name {'"),
+        (4, "Proxmox VE requires 'key: value', with a space only after the colon"),
+        (5, "Proxmox VE requires 'key: value', with a space only after the colon"),
+        (7, "corosync treats '#' and the text after it as part of the value"),
     )
 
 
 def test_a_line_longer_than_corosync_reads_is_an_objection() -> None:
     conf = corosync_conf.read(TOTEM.replace("}", f"  key: {'x' * 505}\n}}") + NODELIST)
-    assert corosync_conf.objections(conf) == ((4, "corosync cuts lines after 511 bytes"),)
+    assert corosync_conf.objections(conf) == ((4, "corosync truncates lines after 511 bytes"),)
 
 
 def test_a_canonical_file_reads_as_the_same_cluster() -> None:
@@ -121,7 +121,7 @@ def test_a_changed_configuration_without_a_required_setting_is_noticed_when_aske
     totem = conf.section("totem")
     setting = totem.setting("cluster_name")
     assert setting is not None
-    with pytest.raises(ParseError, match="no 'cluster_name'"):
+    with pytest.raises(ParseError, match="'cluster_name' is missing"):
         _ = conf.with_section(totem.without(setting)).cluster_name
 
 

@@ -82,7 +82,7 @@ def test_nothing_and_error_messages_are_refused(parser: str, text: str) -> None:
 
 @pytest.mark.parametrize("parser", GOOD)
 def test_the_output_of_a_command_that_failed_is_refused(parser: str) -> None:
-    with pytest.raises(ParseError, match="the command ended with 1"):
+    with pytest.raises(ParseError, match="the command exited with code 1"):
         jcbridge.read(parser, GOOD[parser], exit_status=1)
 
 
@@ -105,7 +105,7 @@ def test_rounded_error_counts_of_a_pool_are_refused_because_jc_takes_them_for_ex
 
 
 def test_what_makes_jc_stumble_is_a_parse_error() -> None:
-    with pytest.raises(ParseError, match="jc does not understand it"):
+    with pytest.raises(ParseError, match="jc could not parse the output"):
         jcbridge.read("x509-cert", CERTIFICATE)
 
 

@@ -39,7 +39,7 @@ def test_the_map_of_corosync_is_asked_by_prefix() -> None:
 
 
 def test_a_word_of_the_map_is_not_a_number() -> None:
-    with pytest.raises(ParseError, match=r"totem\.cluster_name is not a whole number"):
+    with pytest.raises(ParseError, match=r"totem\.cluster_name is not an integer"):
         corosync_cmapctl.read(CMAP).int("totem.cluster_name")
 
 
@@ -62,7 +62,7 @@ def test_a_table_of_members_alone_is_a_list() -> None:
     text = next(case.text for case in understood("corosync_quorumtool") if "l-noquorum" in str(case))
     listed = corosync_quorumtool.read_list(text)
     assert [(member.name, member.local) for member in listed.members] == [("pve1", True)]
-    with pytest.raises(ParseError, match="no line 'Quorum'"):
+    with pytest.raises(ParseError, match="the line 'Quorum' is missing"):
         corosync_quorumtool.read(text)
 
 
@@ -84,7 +84,7 @@ def test_another_map_has_no_link_statistics() -> None:
 
 
 def test_a_link_without_one_of_its_statistics_is_refused() -> None:
-    with pytest.raises(ParseError, match=r"no stats\.knet\.node2\.link0\.enabled"):
+    with pytest.raises(ParseError, match=r"key stats\.knet\.node2\.link0\.enabled is missing"):
         corosync_cmapctl.knet_links(corosync_cmapctl.read("stats.knet.node2.link0.connected (u8) = 1\n"))
 
 
@@ -108,13 +108,13 @@ def test_a_property_stands_once_for_each_dataset_it_was_asked_of() -> None:
 
 
 def test_a_snapshot_listed_with_other_columns_is_refused() -> None:
-    with pytest.raises(ParseError, match="not 3 columns"):
+    with pytest.raises(ParseError, match="expected 3 columns"):
         zfs_list.read(SNAPSHOTS, ("name", "guid", "creation"))
 
 
 def test_a_column_that_is_no_number_is_not_given_as_one() -> None:
     entry = zfs_list.read("tank\t1\t2\t3\t/tank\n")[0]
-    with pytest.raises(ParseError, match="mountpoint is not a whole number"):
+    with pytest.raises(ParseError, match="mountpoint is not an integer"):
         entry.int("mountpoint")
 
 
@@ -138,7 +138,7 @@ def test_a_upid_names_the_file_of_its_log() -> None:
 
 
 def test_what_is_no_upid_is_refused() -> None:
-    with pytest.raises(ParseError, match="not a UPID"):
+    with pytest.raises(ParseError, match="invalid task ID"):
         task_index.read_upid("UPID:pve5:../../etc/passwd:")
 
 

@@ -111,7 +111,7 @@ def test_late_is_overdue_by_a_period_and_the_time_a_run_takes() -> None:
     states = {job: row.state for job, row in rows(report).items()}
     assert states == {"100-0": JobState.OK, "101-0": JobState.LATE, "102-0": JobState.OK}
     assert codes(report) == [("REP-W-0003", "101-0")]
-    assert report.findings[0].message == "101-0 from pve01 to pve02 is late: the copy is 1h old"
+    assert report.findings[0].message == "replication job 101-0 from pve01 to pve02 is overdue: the replica is 1h old"
     assert report.exit_code is ExitCode.WARNING
 
 
@@ -172,7 +172,7 @@ def test_the_reason_comes_from_the_log_where_the_error_only_names_a_command() ->
     assert row.log == (said,)
     assert row.error == error
     assert report.findings[0].message.endswith("has failed once: " + row.reason)
-    assert report.findings[0].evidence == (error, said, "there is no copy")
+    assert report.findings[0].evidence == (error, said, "no replica exists")
 
 
 def test_a_log_of_a_run_that_went_well_gives_no_reason_to_an_older_failure() -> None:
@@ -195,7 +195,7 @@ def test_an_error_of_several_lines_is_one_line_in_the_table_and_whole_in_the_rep
 
     assert report.jobs[0].reason == "No common base snapshot on volume(s) a,b"
     assert report.jobs[0].error == error
-    assert report.findings[0].evidence == (error.splitlines()[1], "the copy is 1h old")
+    assert report.findings[0].evidence == (error.splitlines()[1], "the replica is 1h old")
 
 
 def test_jobs_to_a_dead_node_wait_for_it_and_are_no_findings_of_their_own() -> None:
@@ -223,7 +223,7 @@ def test_jobs_of_a_dead_source_are_listed_as_not_seen_never_as_well() -> None:
     report = report_of(world)
 
     row = rows(report)["100-0"]
-    assert (row.source, row.state, row.note) == ("pve03", JobState.NOT_SEEN, "pve03 was not read")
+    assert (row.source, row.state, row.note) == ("pve03", JobState.NOT_SEEN, "pve03 could not be read")
     assert (row.lag_seconds, row.last_sync, row.fail_count, row.running, row.next) == (
         None,
         None,
@@ -254,7 +254,7 @@ def test_on_a_node_the_others_jobs_are_not_seen_and_no_fault() -> None:
 
     assert [code for code, _ in codes(report) if code.startswith("REP-W")] == []
     assert ("REP-I-0015", "pve03") in codes(report)
-    assert report.jobs[0].note == "pve03 was not read"
+    assert report.jobs[0].note == "pve03 could not be read"
 
 
 @pytest.mark.parametrize(
@@ -274,7 +274,10 @@ def test_a_state_that_cannot_be_read_is_not_seen_and_never_an_empty_one(
 
     report = report_of(world)
 
-    assert (report.jobs[0].state, report.jobs[0].note) == (JobState.NOT_SEEN, "the state of pve01 was not read")
+    assert (report.jobs[0].state, report.jobs[0].note) == (
+        JobState.NOT_SEEN,
+        "the replication state of pve01 could not be read",
+    )
     assert (code, "pve01") in codes(report)
     assert report.exit_code is exit_code
 
@@ -312,7 +315,7 @@ def test_a_removal_is_a_note_at_first_and_a_warning_when_it_does_not_come_about(
 
     assert (report.jobs[0].state, report.jobs[0].remove) == (JobState.REMOVING, "full")
     assert codes(report) == [("REP-W-0006", "100-0")]
-    assert report.findings[0].message == "100-0 has waited to be removed for 20m or longer"
+    assert report.findings[0].message == "replication job 100-0 has been marked for removal for at least 20m"
 
 
 def test_the_replication_report_grows_linearly_with_the_jobs() -> None:

@@ -32,9 +32,9 @@ def test_the_age_is_known_though_nobody_can_be_asked(world: ReplicationWorld) ->
     seen = row(world)
 
     assert (seen.state, seen.lag_seconds) == (JobState.NOT_SEEN, 7 * MINUTE)
-    assert seen.note == "pve01 was not read: the age is by the snapshots on pve02"
+    assert seen.note == "pve01 could not be read; age taken from the snapshots on pve02"
     (hidden,) = [one for one in report_of(world).findings if one.code == "REP-I-0015"]
-    assert hidden.evidence == ("100-0 to pve02: the copy is 7m old",)
+    assert hidden.evidence == ("100-0 to pve02: the replica is 7m old",)
 
 
 def test_a_run_that_was_cut_counts_from_the_last_moment_of_all_disks(world: ReplicationWorld) -> None:
@@ -54,7 +54,7 @@ def test_with_its_target_dead_too_nobody_knows(world: ReplicationWorld) -> None:
 
     seen = row(world)
 
-    assert (seen.lag_seconds, seen.note) == (None, "pve01 was not read")
+    assert (seen.lag_seconds, seen.note) == (None, "pve01 could not be read")
 
 
 def test_the_policy_holds_for_such_a_copy(world: ReplicationWorld) -> None:

@@ -91,7 +91,7 @@ def test_what_the_file_does_not_ask_for_is_named_and_only_deleted_where_that_is_
     assert steps(kept) == []
     assert [(one.code, one.evidence) for one in kept.findings] == [("JOB-I-0011", ("102-0 to pve01", "102-1 to pve03"))]
     assert steps(pruned) == ["prune"]
-    assert (kept.confirmation, pruned.confirmation) == ("", "delete 2 copies")
+    assert (kept.confirmation, pruned.confirmation) == ("", "delete 2 replicas")
     assert pruned.steps[0].commands == ("pve01: pvesr delete 102-0", "pve01: pvesr delete 102-1")
 
 
@@ -115,8 +115,8 @@ def test_guests_may_be_named_by_their_tags(stage: Stage) -> None:
 @pytest.mark.parametrize(
     ("entries", "why"),
     [
-        ([entry("100", *BOTH), entry("@all", "pve02")], "the copy of guest 100 on pve02 is asked for twice"),
-        ([entry("100", "pve09")], "pve09 is no node of the cluster"),
+        ([entry("100", *BOTH), entry("@all", "pve02")], "the file declares a replica of guest 100 on pve02 twice"),
+        ([entry("100", "pve09")], "pve09 is not a cluster node"),
         ([entry("@tag-web", "pve02")], "no guest has this tag"),
     ],
 )
@@ -165,7 +165,9 @@ def test_a_guest_whose_tags_nobody_knows_stops_it(stage: Stage) -> None:
     assert isinstance(world, ReplicationWorld)
     world.shared.confs[("pve01", "qemu", 100)] = "a line that is none\n"
 
-    with pytest.raises(Refused, match="whether '@tag-db' means guest 100 is not known"):
+    with pytest.raises(
+        Refused, match="cannot determine whether '@tag-db' selects guest 100: the required data could not be read"
+    ):
         plan(stage, entry("@tag-db", *BOTH))
 
 

@@ -17,10 +17,10 @@ from tests.support.world import NOW
 @pytest.mark.parametrize(
     ("options", "why"),
     [
-        ({"target": "pve01"}, "its target is the node that its guest is on"),
-        ({"target": "pve09"}, "its target pve09 is no node of the cluster"),
-        ({"schedule": "*/60"}, "'*/60' is not a schedule"),
-        ({"schedule": "2015-10-21"}, "'2015-10-21' never comes again"),
+        ({"target": "pve01"}, "the target is the guest's own node"),
+        ({"target": "pve09"}, "the target pve09 is not a cluster node"),
+        ({"schedule": "*/60"}, "the schedule '*/60' is invalid"),
+        ({"schedule": "2015-10-21"}, "the schedule '2015-10-21' has no future runs"),
     ],
 )
 def test_a_job_that_can_never_run_is_critical(options: dict[str, str], why: str) -> None:
@@ -71,7 +71,10 @@ def test_an_odd_schedule_is_a_note_that_names_the_first_job_and_counts_the_other
     report = report_of(world)
 
     assert codes(report) == [("REP-I-0016", "100-0")]
-    assert report.findings[0].message == "the schedule mon..fri 22 of 100-0 and 1 more is not what it seems"
+    assert (
+        report.findings[0].message
+        == "the schedule mon..fri 22 of replication job 100-0 and 1 more may not run when you expect"
+    )
     assert report.exit_code is ExitCode.OK
 
 
@@ -114,4 +117,4 @@ def test_a_copy_that_is_too_old_is_told_with_both_ages() -> None:
 
     (found,) = replication_report(world.replication(), rpo_seconds=HOUR).findings
 
-    assert found.message == "100-0: the copy on pve02 is 2h old, 1h are allowed"
+    assert found.message == "replication job 100-0: the replica on pve02 is 2h old, which exceeds the RPO of 1h"

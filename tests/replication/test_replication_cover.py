@@ -169,7 +169,7 @@ def test_ha_without_a_rule_may_pick_a_node_without_a_copy() -> None:
     report = replication_report(world.replication(Section.HA))
 
     assert [(one.code, one.subject) for one in report.findings] == [("REP-W-0020", "vm:100")]
-    assert report.findings[0].message == "HA may move vm:100 to pve03, where no copy of it is"
+    assert report.findings[0].message == "HA may move vm:100 to a node that has no replica of its disks: pve03"
 
 
 def test_a_strict_rule_over_source_and_target_keeps_ha_to_where_copies_are() -> None:

@@ -90,7 +90,10 @@ def test_the_plan_says_when_it_runs_by_the_clock_of_its_node(stage: Stage) -> No
     (told,) = plan(stage, CreateJob(100, "pve03", JobSettings("22:30"))).findings
 
     assert told.code == "JOB-I-0007"
-    assert told.message == "100-1 runs at 22:30 every day, by the clock of pve01 (Europe/Berlin); next:"
+    assert (
+        told.message
+        == "replication job 100-1 runs at 22:30 every day, in the time zone of pve01 (Europe/Berlin); next runs:"
+    )
     assert told.evidence == ("Wed 2026-11-18 22:30", "Thu 2026-11-19 22:30", "Fri 2026-11-20 22:30")
 
 
@@ -115,9 +118,9 @@ def test_a_schedule_that_means_something_else_has_to_be_accepted(stage: Stage) -
 @pytest.mark.parametrize(
     ("target", "why"),
     [
-        ("pve01", "guest 100 is on pve01 itself"),
-        ("pve02", "100-0 copies guest 100 to pve02 already: fab replication.update 100-0"),
-        ("pve09", "pve09 is no node of the cluster"),
+        ("pve01", "cannot replicate guest 100 to pve01: the guest is on that node"),
+        ("pve02", "job 100-0 already replicates guest 100 to pve02"),
+        ("pve09", "pve09 is not a cluster node"),
     ],
 )
 def test_no_job_to_where_none_can_be(stage: Stage, target: str, why: str) -> None:
@@ -125,7 +128,7 @@ def test_no_job_to_where_none_can_be(stage: Stage, target: str, why: str) -> Non
 
 
 def test_a_guest_that_does_not_exist_is_a_mistake_of_the_command_line(stage: Stage) -> None:
-    with pytest.raises(UsageError, match="there is no guest 999"):
+    with pytest.raises(UsageError, match="guest 999 does not exist"):
         plan(stage, CreateJob(999, "pve03", JobSettings("*/15")))
 
 
@@ -133,7 +136,7 @@ def test_without_quorum_nothing_is_made(stage: Stage) -> None:
     stage.world.kill("pve02")
     stage.world.kill("pve03")
 
-    assert plan(stage, CREATE).refusals == ("no node with quorum gave its copy of replication.cfg",)
+    assert plan(stage, CREATE).refusals == ("replication.cfg could not be read on any quorate node",)
 
 
 def killed_once_it_is_made(stage: Stage) -> Process:
@@ -229,7 +232,7 @@ def test_a_write_on_the_target_at_the_last_moment_keeps_the_job_disabled(stage: 
 
 
 def test_an_unknown_job_is_a_mistake_of_the_command_line(stage: Stage) -> None:
-    with pytest.raises(UsageError, match="there is no replication job '100-7'"):
+    with pytest.raises(UsageError, match="replication job '100-7' does not exist"):
         plan(stage, DisableJob("100-7"))
 
 
@@ -249,11 +252,11 @@ def test_a_job_is_waited_for_until_its_scheduler_has_removed_it(stage: Stage) ->
 def test_the_plan_says_what_becomes_of_the_copy_and_asks_for_words_to_delete_it(stage: Stage) -> None:
     deleted, kept = plan(stage, DeleteJob("100-0")), plan(stage, DeleteJob("100-0", Removal.KEEP))
 
-    assert deleted.confirmation == "delete the copy of 100-0"
-    assert deleted.findings[0].message == "the copy on pve02 is deleted"
-    assert deleted.findings[0].evidence == ("rpool/data/vm-100-disk-0: 4.0 GiB", "other copies: none")
+    assert deleted.confirmation == "delete the replica of 100-0"
+    assert deleted.findings[0].message == "the replica of guest 100 on pve02 will be deleted"
+    assert deleted.findings[0].evidence == ("rpool/data/vm-100-disk-0: 4.0 GiB", "other replicas: none")
     assert kept.confirmation == ""
-    assert kept.findings[0].message == "the copy on pve02 stays, and ages"
+    assert kept.findings[0].message == "the replica of guest 100 on pve02 is kept, but no longer updated"
 
 
 def test_a_disabled_job_is_enabled_once_it_is_marked_or_an_older_scheduler_never_comes_to_it(stage: Stage) -> None:
@@ -283,7 +286,7 @@ def test_while_it_is_removed_the_error_that_keeps_it_there_is_told(stage: Stage)
 
     told = absent(stage.world.facts(Section.REPLICATION), jobs=("100-0",))
 
-    assert told.why == "100-0 is still there: dataset is busy"
+    assert told.why == "replication job 100-0 still exists: dataset is busy"
 
 
 def test_a_job_that_hangs_in_its_removal_can_still_be_forgotten(stage: Stage) -> None:

@@ -50,14 +50,14 @@ def test_a_target_may_be_typed_as_a_host_name() -> None:
 @pytest.mark.parametrize(
     ("options", "why", "hint"),
     [
-        ({"guest": "web01"}, "no number of a guest", "fab guest.list"),
-        ({"target": "pve09"}, "hosts.toml lists no node 'pve09'", "known: pve01, pve02"),
-        ({"target": "pve2"}, "hosts.toml lists no node 'pve2'", "did you mean pve02?"),
-        ({"schedule": "*/60"}, "not a calendar event", "for every hour write *:00"),
-        ({"schedule": "2015-10-21"}, "never comes", "explain-schedule"),
-        ({"rate": "0"}, "from 1 on", ""),
-        ({"rate": "nan"}, "from 1 on", ""),
-        ({"comment": "two\nlines"}, "one line", ""),
+        ({"guest": "web01"}, "not a VMID", "fab guest.list"),
+        ({"target": "pve09"}, "node 'pve09' is not defined in hosts.toml", "known names: pve01, pve02"),
+        ({"target": "pve2"}, "node 'pve2' is not defined in hosts.toml", "did you mean pve02?"),
+        ({"schedule": "*/60"}, "invalid schedule: expected a weekday", "for every hour write *:00"),
+        ({"schedule": "2015-10-21"}, "has no future runs", "explain-schedule"),
+        ({"rate": "0"}, "at least 1 (MB/s)", ""),
+        ({"rate": "nan"}, "at least 1 (MB/s)", ""),
+        ({"comment": "two\nlines"}, "single line", ""),
     ],
 )
 def test_what_cannot_be_meant_is_refused_with_what_to_write(options: dict[str, str], why: str, hint: str) -> None:
@@ -71,12 +71,12 @@ def test_an_update_changes_what_is_named() -> None:
 
     assert update(FLEET, "100-0", schedule="", rate="none", comment=None) == UpdateJob("100-0", rate=0.0)
     assert update(FLEET, "100-0", schedule="", rate="", comment="") == UpdateJob("100-0", comment="")
-    with pytest.raises(UsageError, match="nothing is to be changed"):
+    with pytest.raises(UsageError, match="no setting to change was given"):
         update(FLEET, "100-0", schedule="", rate="", comment=None)
 
 
 def test_a_copy_cannot_be_kept_and_forgotten() -> None:
-    with pytest.raises(UsageError, match="exclude each other"):
+    with pytest.raises(UsageError, match="cannot be used together"):
         replication_jobs.delete("100-0", keep=True, forget=True)
 
 
@@ -96,15 +96,15 @@ def test_a_file_of_copies(tmp_path: Path) -> None:
     [
         ("[[copies]]", "[[copy]]", r"does not hold \[\[copies\]\] tables alone"),
         ("rate = 50", "speed = 50", "entry 1: unknown key 'speed'"),
-        ("rate = 50", "rate = true", "entry 1: rate is a number"),
+        ("rate = 50", "rate = true", "entry 1: rate must be a number"),
         ('guests = "@tag-db"', "", "entry 1: guests is missing"),
-        ('guests = "@tag-db"', "guests = true", "entry 1: guests is text, or one number"),
-        ('nodes = ["pve01", "pve02"]', 'nodes = "pve01"', "entry 1: nodes is a list of names"),
-        ("disabled = true", 'disabled = "yes"', "entry 2: disabled is true or false"),
-        ('"pve02"]\ndis', '"pve22"]\ndis', "entry 2: hosts.toml lists no node 'pve22'"),
-        ("*/5", "*/65", "entry 1: not a calendar event"),
-        ("@tag-db", "@tags-db", "entry 1: '@tags-db' is no group of guests"),
-        ("[[copies]]", "[[copies", "copies.toml: line 1: not TOML: "),
+        ('guests = "@tag-db"', "guests = true", "entry 1: guests must be a string or a single VMID"),
+        ('nodes = ["pve01", "pve02"]', 'nodes = "pve01"', "entry 1: nodes must be a list of node names"),
+        ("disabled = true", 'disabled = "yes"', "entry 2: disabled must be true or false"),
+        ('"pve02"]\ndis', '"pve22"]\ndis', "entry 2: node 'pve22' is not defined in hosts.toml"),
+        ("*/5", "*/65", "entry 1: invalid schedule: expected a weekday"),
+        ("@tag-db", "@tags-db", "entry 1: '@tags-db' is not a valid guest group"),
+        ("[[copies]]", "[[copies", "copies.toml: line 1: invalid TOML: "),
     ],
 )
 def test_a_broken_file_is_refused_with_entry_and_key(tmp_path: Path, old: str, new: str, why: str) -> None:

@@ -65,7 +65,7 @@ def test_a_run_that_fails_ends_the_waiting_with_its_reason_and_keeps_nobody_out(
     report = start(stage.process("one"))
 
     assert (report.state, report.exit_code) == (RunState.PARTLY, ExitCode.NEEDS_HANDS)
-    assert "it has failed: No common base snapshot on volume(s) x" in report.steps[0].why
+    assert "replication job 100-0 failed: No common base snapshot on volume(s) x" in report.steps[0].why
     assert stage.now - began < 40
     assert start(stage.process("two"), "20261121-032204-0002").state is RunState.DONE
 
@@ -77,7 +77,7 @@ def test_whoever_no_longer_waits_for_the_copy_keeps_nobody_out(stage: Stage) -> 
         if event.event == "waiting":
             raise KeyboardInterrupt
 
-    with pytest.raises(Interrupted, match="is over; what was running goes on"):
+    with pytest.raises(Interrupted, match="is closed; commands already started on the nodes keep running"):
         runs.start(planned(process), replace(process.site(), tell=interrupt), "20261121-032104-0001")
     stage.pass_time(PASS + TAKES)
 
@@ -116,9 +116,9 @@ def test_what_the_scheduler_would_pass_over_is_refused_with_the_reason(stage: St
     reasons.append(plan(stage).findings[0].message)
 
     assert reasons == [
-        "100-0 would not run: it is disabled: fab replication.enable 100-0",
-        "100-0 would not run: it is being removed",
-        "100-0 would not run: its target pve02 is offline",
+        "replication job 100-0 cannot run: the job is disabled; enable it with fab replication.enable 100-0",
+        "replication job 100-0 cannot run: the job is being removed",
+        "replication job 100-0 cannot run: target node pve02 is offline",
     ]
     assert plan(stage).refusals == ("JOB-E-0010:100-0",)
     assert options(stage, "100-0")["target"] == "pve02"

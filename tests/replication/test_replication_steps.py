@@ -102,7 +102,7 @@ def test_a_copy_of_the_jobs_without_quorum_proves_nothing(tmp_path: Path) -> Non
     stage.world.kill("pve02")
     stage.world.kill("pve03")
 
-    assert disabled(facts(stage), job="100-0").why == "no node with quorum gave its copy of replication.cfg"
+    assert disabled(facts(stage), job="100-0").why == "replication.cfg could not be read on any quorate node"
     assert disabled(facts(stage), job="999-0").met is False
 
 
@@ -110,4 +110,4 @@ def test_a_job_that_is_gone_is_not_run_and_cannot_be_enabled(tmp_path: Path) -> 
     seen = facts(staged(tmp_path / "stage"))
 
     assert disabled(seen, job="100-7").met
-    assert enabled(seen, job="100-7").why == "there is no job 100-7"
+    assert enabled(seen, job="100-7").why == "replication job 100-7 does not exist"

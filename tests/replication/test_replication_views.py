@@ -57,8 +57,8 @@ def test_copies_that_differ_within_one_partition_are_a_finding() -> None:
 
     assert codes(report) == [("REP-W-0011", "lab")]
     assert report.findings[0].evidence == (
-        "the same on pve01 (1 job), pve02 (1 job)",
-        "the same on pve03 (0 jobs)",
+        "identical on pve01 (1 job), pve02 (1 job)",
+        "identical on pve03 (0 jobs)",
     )
 
 
@@ -257,7 +257,7 @@ def test_logs_come_from_the_node_that_runs_the_job() -> None:
     }
     assert logs["100-0"].lines[-1] == "2026-11-18 12:00:01 100-0: end replication job"
     assert (len(logs["100-0"].lines), logs["100-0"].whole) == (6, False)
-    assert logs["104-0"].note == "pve03 was not read"
+    assert logs["104-0"].note == "pve03 could not be read"
 
 
 def test_the_log_of_one_job_is_whole_where_it_was_read() -> None:
@@ -281,7 +281,7 @@ def test_the_log_of_an_unread_source_says_where_an_older_one_is() -> None:
 
     report = replication_log(world.replication(), job="100-0")
 
-    assert report.logs[0].note == "pve03 was not read; an older run's log is on pve01"
+    assert report.logs[0].note == "pve03 could not be read; the log of an older run is on pve01"
     assert report.exit_code is ExitCode.NO_NODE_READ
 
 
@@ -291,7 +291,7 @@ def test_a_job_that_does_not_exist_is_a_wrong_command_line() -> None:
 
     with pytest.raises(UsageError) as refused:
         log_owner(world.replication(), "100-1")
-    assert refused.value.hint == "jobs: 100-0"
+    assert refused.value.hint == "existing jobs: 100-0"
 
 
 def test_an_answer_that_says_neither_is_no_empty_configuration() -> None:

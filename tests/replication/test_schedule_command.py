@@ -38,7 +38,7 @@ def test_it_needs_neither_hosts_toml_nor_a_node(tool: str) -> None:
     assert (ran.returncode, ran.stderr) == (0, "")
     document = json.loads(ran.stdout)
     assert document["meaning"] == "at 22:00 on Monday to Friday"
-    assert document["zone"] == "Europe/Berlin (this machine's)"
+    assert document["zone"] == "Europe/Berlin (this workstation)"
     assert len(document["runs"]) == 3
 
 
@@ -60,7 +60,7 @@ def test_naming_a_node_for_it_is_refused() -> None:
     ran = run("fab", "-H", "pve01", "replication.explain-schedule", "--schedule", "*/15")
 
     assert ran.returncode == 2
-    assert "needs no node" in ran.stderr
+    assert "does not act on nodes" in ran.stderr
 
 
 HERE = Environment({}, interactive=False)
@@ -69,12 +69,12 @@ HERE = Environment({}, interactive=False)
 @pytest.mark.parametrize(
     ("text", "zone", "count", "said"),
     [
-        (" ", "", "5", "takes a calendar event"),
+        (" ", "", "5", "requires a schedule (calendar event)"),
         ("*/15", "", "0", "a number from 1 to 1000"),
         ("*/15", "", "many", "a number from 1 to 1000"),
         ("*/15", "Mars/Olympus", "5", "unknown time zone"),
         ("*/15", "../etc/passwd", "5", "unknown time zone"),
-        ("every day", "", "5", "not a calendar event"),
+        ("every day", "", "5", "invalid schedule: expected a weekday"),
     ],
 )
 def test_a_wrong_command_line_is_told(text: str, zone: str, count: str, said: str) -> None:
@@ -85,12 +85,12 @@ def test_a_wrong_command_line_is_told(text: str, zone: str, count: str, said: st
 def test_a_schedule_in_utc_asks_for_no_zone() -> None:
     report = explain(HERE, "22:00 UTC", "Europe/Berlin", "2")
 
-    assert report.zone == "UTC, as the schedule says"
+    assert report.zone == "UTC (set by the schedule)"
     assert report.clock_changes == ()
     assert report.exit_code is ExitCode.OK
 
 
 def test_the_zone_is_this_machines_own_where_none_is_named() -> None:
-    assert local_zone(Environment({"TZ": ":Asia/Tokyo"}, interactive=False))[0] == "Asia/Tokyo (this machine's)"
+    assert local_zone(Environment({"TZ": ":Asia/Tokyo"}, interactive=False))[0] == "Asia/Tokyo (this workstation)"
     assert local_zone(Environment({"TZ": "no such zone"}, interactive=False))[0]
     assert named_zone("Europe/Berlin")[0] == "Europe/Berlin"

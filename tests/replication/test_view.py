@@ -72,19 +72,19 @@ def test_every_state_has_its_word(monkeypatch: pytest.MonkeyPatch) -> None:
     lines = {line.split()[0]: line for line in printed.splitlines() if line[:1] == "1" and "-0 " in line}
     for job, said in {
         "100-0": "ok",
-        "101-0": "failing          none",
+        "101-0": "failing            none",
         "102-0": "late",
-        "103-0": "target back",
-        "104-0": "not seen            ?  ?",
-        "105-0": "disabled        3d 0h  -",
+        "103-0": "target",
+        "104-0": "unknown               ?  ?",
+        "105-0": "disabled          3d 0h  -",
         "106-0": "removing",
         "107-0": "no guest",
         "108-0": "cannot run",
-        "109-0": "no copy yet",
+        "109-0": "no replica",
     }.items():
         assert said in lines[job]
     assert "10 jobs: " in printed
-    assert "due 11-18 09:15" in lines["102-0"], "a late run says since when"
+    assert "due 11-18 08:15" in lines["102-0"], "a late run says since when"
 
 
 def test_the_reason_of_a_failure_is_in_the_table_where_there_is_room(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -151,12 +151,12 @@ def test_replication_in_a_line_for_the_clusters_own_report() -> None:
     assert line(ReplicationWorld(3)) == "no jobs"
     world = ReplicationWorld(3)
     world.job("100-0", "pve02")
-    assert line(world) == "1 job: 1 ok; oldest copy 5m (100-0)"
+    assert line(world) == "1 job: 1 ok; oldest replica 5m (100-0)"
     world.job("101-0", "pve02", synced=3 * HOUR)
-    assert line(world) == "2 jobs: 1 late, 1 ok; oldest copy 3h 0m (101-0)"
+    assert line(world) == "2 jobs: 1 late, 1 ok; oldest replica 3h 0m (101-0)"
     for name in world.nodes:
         world[name].pmxcfs = "hung"
-    assert line(world) == "unknown: replication.cfg was not read"
+    assert line(world) == "unknown: replication.cfg could not be read"
 
 
 def test_one_nodes_view_says_that_it_is_one(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -165,7 +165,7 @@ def test_one_nodes_view_says_that_it_is_one(monkeypatch: pytest.MonkeyPatch) -> 
 
     printed = text(replication_report(world.replication(here="pve01")), monkeypatch)
 
-    assert "of pve01 alone" in printed
+    assert "from pve01 only" in printed
     assert "Nothing wrong in the view of pve01; the other nodes were not seen." in printed
 
 
@@ -174,7 +174,7 @@ def test_a_cluster_without_jobs_says_so(monkeypatch: pytest.MonkeyPatch) -> None
 
     assert "\nThere are no replication jobs.\n" in text(replication_list(facts), monkeypatch)
     assert text(replication_log(facts), monkeypatch) == "There are no replication jobs.\n"
-    assert "Nothing wrong was found." in text(replication_report(facts), monkeypatch)
+    assert "No problems found." in text(replication_report(facts), monkeypatch)
 
 
 def explained(schedule: str) -> ScheduleReport:
@@ -193,7 +193,7 @@ def test_a_schedule_is_explained_with_its_next_runs_and_the_days_on_which_clocks
 ) -> None:
     lines = text(explained("2:30"), monkeypatch).splitlines()
 
-    assert lines[:3] == ["Schedule  2:30", "Means     at 02:30 every day", "Zone      Europe/Berlin"]
+    assert lines[:3] == ["Schedule   2:30", "Meaning    at 02:30 every day", "Time zone  Europe/Berlin"]
     assert "2026-03-30 02:30:00+02:00  Monday     2026-03-30 00:30:00+00:00  1d 12h" in lines
     assert "2026-03-29 03:00  +1h 0m  03-28 02:30      03-30 02:30  1d 23h    1d 0h" in lines
 

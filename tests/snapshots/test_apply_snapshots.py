@@ -92,7 +92,7 @@ def test_a_full_storage_keeps_its_own_guests_from_it_and_no_other(tmp_path: Path
 
     report = start(stage.process("one"))
 
-    why = "the storage local-zfs is fuller than 85 % (SNT-W-0021:local-zfs)"
+    why = "storage local-zfs is more than 85 % full (SNT-W-0021:local-zfs)"
     assert (refused(report), report.exit_code) == ({"create/101": why}, ExitCode.STOPPED_MIDWAY)
     assert left(stage) == DONE | {101: OLD}
     assert start(stage.process("two"), APPLY, Accept("SNT-W-0021", "local-zfs", "grows today")).state is RunState.DONE
@@ -111,7 +111,9 @@ def test_a_guest_of_which_none_can_be_taken_keeps_its_old_ones_and_spoils_no_nig
     assert (report.state, report.exit_code) == (RunState.DONE, ExitCode.OK)
     assert left(stage) == DONE | {101: OLD}
     found = planned(stage.process("two")).report.findings
-    assert [(one.code, one.evidence) for one in found] == [("SNT-W-0032", ("101: scsi1 is /dev/sdb, on no storage",))]
+    assert [(one.code, one.evidence) for one in found] == [
+        ("SNT-W-0032", ("101: scsi1 is the host path /dev/sdb, not a storage volume",))
+    ]
 
 
 def test_a_guest_whose_snapshots_are_not_known_takes_no_more_of_them(tmp_path: Path) -> None:
@@ -122,7 +124,9 @@ def test_a_guest_whose_snapshots_are_not_known_takes_no_more_of_them(tmp_path: P
     report = start(stage.process("one"))
 
     assert report.exit_code is ExitCode.STOPPED_MIDWAY
-    assert refused(report)["create/101"].startswith("none would ever go: its configuration is not understood: ")
+    assert refused(report)["create/101"].startswith(
+        "old snapshots could not be pruned: the guest's configuration could not be parsed: "
+    )
     assert not any(" 101 " in line for line in stage.run)
 
 
@@ -144,7 +148,9 @@ def test_an_old_one_that_a_disk_lacks_is_named_and_all_others_go(tmp_path: Path)
 
     (said,) = refused(report).items()
     assert said[0] == f"delete/100/{names[0]}"
-    assert said[1].endswith(f"has no snapshot {names[0]} (SNT-W-0007:100/{names[0]})")
+    assert said[1].endswith(
+        f"snapshot {names[0]} of guest 100 is missing on rpool/data/vm-100-disk-0 (pve01) (SNT-W-0007:100/{names[0]})"
+    )
     assert left(stage) == DONE | {100: sorted([names[0], *OLD[1:], NEXT])}
 
 
@@ -157,7 +163,9 @@ def test_guests_that_do_not_run_keep_all_they_have_and_one_that_may_run_is_named
 
     stage.world["pve02"].overrides["guest-processes"] = (1, "", "no such file")
 
-    assert planned(stage.process("two"), running).report.refusals == ("create/101: nobody says whether it runs",)
+    assert planned(stage.process("two"), running).report.refusals == (
+        "create/101: it is unknown whether guest 101 is running",
+    )
 
 
 @pytest.mark.sweep

@@ -191,7 +191,7 @@ def test_a_half_made_snapshot_on_a_node_that_is_down_stays_half_made() -> None:
     report = listed(world)
 
     assert codes(report)[1:] == [("SNP-W-0001", "100/s1")]
-    assert report.findings[1].message == "snapshot 100/s1 is half made, and pve02 is down"
+    assert report.findings[1].message == "snapshot s1 of guest 100 is incomplete, and pve02 is down"
 
 
 def test_a_half_made_snapshot_nobody_can_judge_is_a_note() -> None:
@@ -256,10 +256,10 @@ def test_broken_trees_are_found_and_every_snapshot_is_shown_once() -> None:
     assert report.guests[0].current_parent is None
     assert codes(report) == [("SNP-W-0003", "100")]
     assert report.findings[0].evidence == (
-        "a stands on b, which stands on it in turn",
-        "orphan stands on gone, which does not exist",
-        "self stands on self, which stands on it in turn",
-        "the guest stands on lost, which does not exist",
+        "snapshot a has the parent b, which forms a cycle",
+        "snapshot orphan has the parent gone, which does not exist",
+        "snapshot self has the parent self, which forms a cycle",
+        "the current state has the parent lost, which does not exist",
     )
 
 

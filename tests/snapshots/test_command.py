@@ -23,16 +23,16 @@ from tests.support.world import World
 @pytest.mark.parametrize(
     ("name", "said"),
     [
-        ("x", "no name"),
-        ("9lives", "no name"),
-        ("before upgrade", "no name"),
-        ("vor.dem.update", "no name"),
-        ("__replicate_100-0_1__", "no name"),
-        ("été", "no name"),
+        ("x", "not a valid snapshot name"),
+        ("9lives", "not a valid snapshot name"),
+        ("before upgrade", "not a valid snapshot name"),
+        ("vor.dem.update", "not a valid snapshot name"),
+        ("__replicate_100-0_1__", "not a valid snapshot name"),
+        ("été", "not a valid snapshot name"),
         ("x" * 41, "41 characters"),
-        ("current", "for itself"),
-        ("Pending", "for itself"),
-        ("vzdump", "for itself"),
+        ("current", "is reserved by Proxmox VE"),
+        ("Pending", "is reserved by Proxmox VE"),
+        ("vzdump", "is reserved by Proxmox VE"),
     ],
 )
 def test_names_that_proxmox_ve_does_not_take(name: str, said: str) -> None:
@@ -49,7 +49,7 @@ def test_names_that_are_made_up_are_ours_and_have_a_label() -> None:
     assert [label_of(name) for name in (made_up(now), made_up(now, "daily"), longest)] == ["", "daily", "abcdefghijkl"]
     assert label_of("autodaily240101000000") is None
     assert label_of("before") is None
-    with pytest.raises(UsageError, match="no label"):
+    with pytest.raises(UsageError, match="not a valid label"):
         made_up(now, "every day")
 
 
@@ -59,7 +59,7 @@ def test_ages_and_numbers() -> None:
         with pytest.raises(UsageError):
             age(wrong)
     assert (whole("7", "daily"), seconds("600")) == (7, 600.0)
-    with pytest.raises(UsageError, match="--keep-daily takes a number, not 'seven'"):
+    with pytest.raises(UsageError, match="--keep-daily must be a number, not 'seven'"):
         whole("seven", "daily")
 
 
@@ -76,7 +76,7 @@ def test_a_rule_has_a_short_name_too_and_one_line_in_the_help(rule: str) -> None
 
 
 def test_a_series_goes_by_its_label_or_by_names() -> None:
-    with pytest.raises(UsageError, match="exclude each other"):
+    with pytest.raises(UsageError, match="cannot be used together"):
         prune(fleet(), "@all", series=Series("daily", "*"), numbers={"last": "1"}, older_than="", wait="600")
 
 
@@ -96,10 +96,10 @@ def test_a_series_of_hosts_toml_is_taken_and_pruned_by_its_own_label() -> None:
 @pytest.mark.parametrize(
     ("series", "said"),
     [
-        ((), "hosts.toml has no snapshots 'daily'"),
-        ((SnapshotPolicy("daily"),), "there is no rule"),
-        ((SnapshotPolicy("daily", "", keep_last=1),), "the selector of guests is empty"),
-        ((SnapshotPolicy("daily", keep_last=1, older_than="soon"),), "'soon' is no age"),
+        ((), "hosts.toml has no snapshot policy 'daily'"),
+        ((SnapshotPolicy("daily"),), "no retention rule"),
+        ((SnapshotPolicy("daily", "", keep_last=1),), "the guest selector is empty"),
+        ((SnapshotPolicy("daily", keep_last=1, older_than="soon"),), "'soon' is not a valid age"),
     ],
 )
 def test_a_series_that_means_nothing_is_an_error_before_any_node_is_asked(

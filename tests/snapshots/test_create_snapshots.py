@@ -110,7 +110,7 @@ def test_of_a_group_with_a_lock_that_was_left_nothing_is_taken(tmp_path: Path) -
 
     refusals = planned(stage.process("one"), group=True).report.refusals
 
-    assert refusals[0] == "create/100: VM 100 is locked (backup), and nothing works on it"
+    assert refusals[0] == "create/100: VM 100 is locked (backup), but no task is running for it"
     assert len(refusals) == 3
 
 
@@ -128,17 +128,19 @@ def test_a_guest_of_which_none_can_be_taken_is_named_with_its_disk_and_the_other
         (
             "SNT-W-0032",
             (
-                "103: scsi1 is /dev/disk/by-id/ata-FAKE_DISK_0001, on no storage",
-                "105: mp0 is /srv/media, on no storage",
+                "103: scsi1 is the host path /dev/disk/by-id/ata-FAKE_DISK_0001, not a storage volume",
+                "105: mp0 is the host path /srv/media, not a storage volume",
             ),
         )
     ]
-    assert planned(stage.process("one"), "105").report.refusals == ("create/105: mp0 is /srv/media, on no storage",)
+    assert planned(stage.process("one"), "105").report.refusals == (
+        "create/105: mp0 is the host path /srv/media, not a storage volume",
+    )
     assert len(planned(stage.process("one"), group=True).report.refusals) == 3
     done = create(stage)
     assert (done.exit_code, outcome(done)[105]) == (
         ExitCode.STOPPED_MIDWAY,
-        ("refused", "mp0 is /srv/media, on no storage"),
+        ("refused", "mp0 is the host path /srv/media, not a storage volume"),
     )
     assert stage.run == ["qm snapshot 100 before"]
 
@@ -152,7 +154,7 @@ def test_a_name_that_is_taken_on_a_disk_alone_is_told_beforehand(tmp_path: Path)
 
     report = planned(stage.process("one")).report
 
-    why = f"rpool/data/subvol-200-disk-0 has a snapshot {NAME} that no configuration names"
+    why = f"snapshot {NAME} exists on rpool/data/subvol-200-disk-0, but not in the guest's configuration"
     assert [(one.code, one.evidence) for one in report.findings] == [("SNT-W-0033", (f"200: {why}",))]
     assert planned(stage.process("one"), "200").report.refusals == (f"create/200: {why}",)
     assert planned(stage.process("one"), name="other").report.findings == ()
@@ -199,7 +201,7 @@ def test_a_storage_of_which_nobody_knows_how_full_it_is_is_a_risk_taken_by_name(
 
     assert report.refusals == ("SNT-W-0025:local-zfs",)
     assert [finding.code for finding in report.findings] == ["SNT-W-0025", "OUT-W-0002"]
-    assert report.findings[0].evidence == ("pve02: pvesm status gave no answer",)
+    assert report.findings[0].evidence == ("pve02: pvesm status returned no result",)
     assert planned(stage.process("one"), "100").report.refusals == ()
 
 
@@ -214,7 +216,7 @@ def test_memory_counts_as_if_it_were_on_its_storage_already(tmp_path: Path) -> N
     report = planned(stage.process("one"), ram=True).report
 
     assert report.refusals == ("SNT-W-0021:local-zfs",)
-    assert [one.evidence for one in report.findings] == [("pve01: 101 % full with 101.0 GiB for memory",)]
+    assert [one.evidence for one in report.findings] == [("pve01: 101 % full including 101.0 GiB of RAM state",)]
     assert planned(stage.process("one"), "100", ram=True).report.refusals == ()
     assert planned(stage.process("one")).report.refusals == ()
 
@@ -229,7 +231,7 @@ def test_one_of_that_name_from_before_does_not_pass_for_the_new_one(tmp_path: Pa
 
     assert report.refusals == ("SNT-W-0026:before",)
     assert [(one.message, one.evidence) for one in report.findings] == [
-        ("they have a snapshot before already: 100", ("100: 2026-05-28T20:26:40Z",))
+        ("these guests already have a snapshot named before: 100", ("100: 2026-05-28T20:26:40Z",))
     ]
 
 
@@ -255,9 +257,9 @@ def test_memory_that_replication_could_not_copy_is_a_risk_taken_by_name(tmp_path
     report = planned(stage.process("one"), ram=True).report
 
     assert report.refusals == ("SNT-W-0023:110",)
-    assert (
-        report.findings[-1].message
-        == "VM 110 is replicated: its memory would be saved on local, which has no replication"
+    assert report.findings[-1].message == (
+        "replication of VM 110 would fail: the VM's RAM would be saved on storage local, which does not "
+        "support replication"
     )
     assert planned(stage.process("one")).report.refusals == ()
 
@@ -269,8 +271,10 @@ def test_templates_and_guests_that_do_not_run_are_left_out(tmp_path: Path) -> No
     plan = planned(stage.process("one"), only_running=True)
 
     assert [step.id for step in plan.report.steps] == ["create/101", "create/103"]
-    assert [(one.code, one.message) for one in plan.report.findings] == [("SNT-I-0001", "1 template left out: 200")]
-    assert planned(stage.process("one"), "200").report.refusals == ("none of these guests can have a snapshot taken",)
+    assert [(one.code, one.message) for one in plan.report.findings] == [("SNT-I-0001", "skipping 1 template: 200")]
+    assert planned(stage.process("one"), "200").report.refusals == (
+        "cannot take a snapshot of any of the selected guests",
+    )
 
 
 def test_a_guest_that_is_backed_up_is_waited_for_and_the_others_are_not(tmp_path: Path) -> None:
@@ -337,8 +341,14 @@ def test_a_lock_that_was_left_and_a_node_without_quorum_are_told_before(tmp_path
     plan = planned(stage.process("one"))
 
     assert [(one.code, one.message) for one in plan.report.findings] == [
-        ("SNT-W-0004", "cannot be changed now: 101 on pve02"),
-        ("SNT-W-0003", "locked, and nothing works on them: 100"),
+        (
+            "SNT-W-0004",
+            (
+                "/etc/pve is not known to be writable on pve02, so the snapshots of these guests cannot be "
+                "changed now: 101"
+            ),
+        ),
+        ("SNT-W-0003", "these guests are locked, but no task is running for them: 100"),
     ]
 
 
@@ -349,7 +359,7 @@ def test_a_guest_of_which_nobody_knows_whether_it_runs_is_not_a_running_one(tmp_
 
     assert [step.id for step in plan.report.steps] == ["create/103"]
     assert [(one.code, one.message) for one in plan.report.findings] == [
-        ("SNT-I-0005", "left out, because nobody says whether they run: 101")
+        ("SNT-I-0005", "skipping guests that are not known to be running: 101")
     ]
 
 
@@ -364,9 +374,9 @@ def test_what_fails_is_told_and_stops_nobody_and_the_same_command_takes_up_the_r
 
     failed = {vmid: said for vmid, said in outcome(report).items() if said[0] != "done"}
     assert failed == {
-        101: ("refused", "snapshot feature is not available (exit 255)"),
-        105: ("stuck", "it was stopped in the middle; the lock snapshot is left"),
-        107: ("refused", "VM 107 is locked (migrate), and nothing works on it"),
+        101: ("refused", "snapshot feature is not available (exit status 255)"),
+        105: ("stuck", "the task was interrupted; the guest remains locked (snapshot)"),
+        107: ("refused", "VM 107 is locked (migrate), but no task is running for it"),
     }
     assert (report.state, report.exit_code) == (RunState.PARTLY, ExitCode.NEEDS_HANDS)
     assert not copies.look(stage.process("two").site()).leases
@@ -419,7 +429,7 @@ def test_two_made_up_names_of_one_second_differ(tmp_path: Path) -> None:
 
 
 def test_a_selector_that_means_nothing_is_an_error_of_the_command_line(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="there is no guest 999"):
+    with pytest.raises(UsageError, match="guest 999 does not exist"):
         planned(staged(tmp_path / "stage", world()).process("one"), "999")
 
 

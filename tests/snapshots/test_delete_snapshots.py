@@ -78,7 +78,7 @@ def test_one_name_is_deleted_of_every_guest_that_has_it(tmp_path: Path) -> None:
     assert phases(report) == {"delete/100/by-hand": "done", "delete/102/by-hand": "done"}
     assert all("by-hand" not in stage.guests.snapshots(vmid) for vmid in (100, 101, 102))
     assert planned(stage.process("two"), delete("by-hand")).report.refusals == (
-        "none of these guests has a snapshot by-hand",
+        "none of the selected guests has a snapshot named by-hand",
     )
 
 
@@ -162,9 +162,9 @@ def test_guests_whose_snapshots_are_not_known_are_named(tmp_path: Path) -> None:
     for procedure in (delete("by-hand"), prune(Keep(last=1))):
         report = planned(stage.process("one"), procedure).report
         assert [(one.code, one.message) for one in report.findings] == [
-            ("SNT-W-0027", "nobody knows what snapshots they have: 100")
+            ("SNT-W-0027", "the snapshots of these guests could not be read: 100")
         ]
-        assert "not understood" in report.findings[0].evidence[0]
+        assert "could not be parsed" in report.findings[0].evidence[0]
         assert {step.id.split("/")[1] for step in report.steps} == {"101"}
 
 
@@ -215,7 +215,7 @@ def test_one_that_goes_on_failing_is_named_leaves_no_lock_and_stops_its_own_gues
     assert whys == {
         "delete/100/auto-20261118-030000": (
             "stuck",
-            "could not find any snapshots to destroy (exit 255); the snapshot is half deleted",
+            "could not find any snapshots to destroy (exit status 255); the snapshot was only partially deleted",
         ),
         "delete/100/auto-20261119-030000": ("waiting", ""),
     }
@@ -289,7 +289,9 @@ def test_machines_that_wait_for_a_deletion_are_named(tmp_path: Path) -> None:
 
     plan = planned(staged(tmp_path / "stage", made).process("one"), delete("old")).report
 
-    assert [(one.code, one.message) for one in plan.findings] == [("SNT-I-0024", "they may stand still meanwhile: 100")]
+    assert [(one.code, one.message) for one in plan.findings] == [
+        ("SNT-I-0024", "these VMs may pause while their qcow2 snapshots are deleted: 100")
+    ]
 
 
 def test_a_job_that_does_not_run_is_named_before(tmp_path: Path) -> None:

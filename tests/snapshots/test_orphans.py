@@ -167,7 +167,7 @@ def test_a_guests_storage_that_was_not_read_never_passes_for_clean(holdings: Any
     report = found(made, "300")
 
     assert [(one.code, one.subject, one.message) for one in report.findings] == [
-        ("SNP-W-0006", "nas", "the snapshots on nas were not read on pve02")
+        ("SNP-W-0006", "nas", "the snapshots on storage nas could not be read on pve02")
     ]
     assert (report.orphans, report.exit_code) == ((), ExitCode.WARNING)
     # Those of others are their own matter.

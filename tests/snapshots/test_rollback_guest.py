@@ -152,7 +152,7 @@ def test_a_write_that_fails_stops_it_before_the_guest_is_stopped(tmp_path: Path)
     report = run(stage, back())
 
     step = report.steps[0]
-    assert step.why == "pve01 said: /etc/pve takes no writes: the guest would be stopped, and nothing more"
+    assert step.why == "pve01 reported: /etc/pve is not writable: the rollback would stop the guest and then fail"
     assert (report.state, stage.run, stage.guests["pve01"].vms[100]) == (RunState.REFUSED, [], "running")
 
 
@@ -241,7 +241,7 @@ def test_what_is_not_there_cannot_be_gone_back_to(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", made)
 
     assert planned(stage.process("one"), back("one")).report.refusals == ("SNT-E-0018:100",)
-    with pytest.raises(UsageError, match="guest 100 has no snapshot four"):
+    with pytest.raises(UsageError, match="guest 100 has no snapshot named four"):
         planned(stage.process("one"), back("four"))
 
 
@@ -251,7 +251,7 @@ def test_a_failure_is_named_and_ha_still_looks_away_until_the_run_is_cleaned(tmp
     report = run(stage, back())
 
     assert report.state is RunState.STUCK
-    assert report.left == ("let HA ignore vm:100",)
+    assert report.left == ("set HA resource vm:100 to ignored",)
     cleaned = take_up(stage.process("two"), RollbackGuest, runs.clean, sweep="cleaned")
     assert cleaned is not None
     assert "state started" in stage.guests.ha.resources

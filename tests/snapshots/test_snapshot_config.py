@@ -55,5 +55,5 @@ def test_the_difference_is_what_a_rollback_changes(world: GuestWorld) -> None:
 
 
 def test_a_snapshot_that_does_not_exist_is_an_error_of_the_command_line(world: GuestWorld) -> None:
-    with pytest.raises(UsageError, match="guest 100: it has no snapshot after"):
+    with pytest.raises(UsageError, match="guest 100: there is no snapshot named after"):
         snapshot_config(world.listing(), "100", "after", diff=False)

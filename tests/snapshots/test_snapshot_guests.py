@@ -19,12 +19,12 @@ def said(storage: str, *with_ram: int) -> str:
 
 
 def test_without_memory_the_configuration_says_it() -> None:
-    assert said("local-zfs") == "taken 1 s apart"
+    assert said("local-zfs") == "The snapshots were taken 1 s apart"
 
 
 def test_with_memory_the_disks_do() -> None:
-    assert said("local-zfs", 100, 101) == "taken 60 s apart"
+    assert said("local-zfs", 100, 101) == "The snapshots were taken 60 s apart"
 
 
 def test_where_the_storage_does_not_tell_nobody_knows() -> None:
-    assert said("local-lvm", 100, 101).startswith("nobody knows how far apart")
+    assert said("local-lvm", 100, 101).startswith("The time between the snapshots is unknown")

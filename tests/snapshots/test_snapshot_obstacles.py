@@ -31,10 +31,16 @@ def why(kind: str, line: str, *, ram: bool = False) -> str:
         ("ide2: /dev/sr0,media=cdrom", ""),
         ("ide2: none,media=cdrom", ""),
         ("net0: virtio=AA:BB,bridge=vmbr0", ""),
-        ("tpmstate0: nas:100/vm-100-disk-1.raw", "tpmstate0 is nas:100/vm-100-disk-1.raw, of which the storage makes"),
-        ("scsi0: san:vm-100-disk-0", "scsi0 is san:vm-100-disk-0, of which the storage makes"),
-        ("scsi1: /dev/sdb", "scsi1 is /dev/sdb, on no storage"),
-        ("scsi1: old-nas:vm-100-disk-0", "scsi1 is on old-nas, and no storage is called so"),
+        (
+            "tpmstate0: nas:100/vm-100-disk-1.raw",
+            "tpmstate0 (nas:100/vm-100-disk-1.raw) does not support snapshots with this storage and format",
+        ),
+        (
+            "scsi0: san:vm-100-disk-0",
+            "scsi0 (san:vm-100-disk-0) does not support snapshots with this storage and format",
+        ),
+        ("scsi1: /dev/sdb", "scsi1 is the host path /dev/sdb, not a storage volume"),
+        ("scsi1: old-nas:vm-100-disk-0", "scsi1 is on storage old-nas, which is not defined"),
     ],
 )
 def test_disks_of_which_no_snapshot_can_be_taken(line: str, said: str) -> None:
@@ -45,7 +51,7 @@ def test_disks_of_which_no_snapshot_can_be_taken(line: str, said: str) -> None:
 
 
 def test_a_folder_of_the_node_in_a_container() -> None:
-    assert why("lxc", "mp0: /srv/media,mp=/media,shared=1") == "mp0 is /srv/media, on no storage"
+    assert why("lxc", "mp0: /srv/media,mp=/media,shared=1") == "mp0 is the host path /srv/media, not a storage volume"
 
 
 @pytest.mark.parametrize(
@@ -60,5 +66,5 @@ def test_a_folder_of_the_node_in_a_container() -> None:
 def test_devices_that_keep_the_memory_from_being_saved(line: str, held: bool) -> None:
     key = line.partition(":")[0]
 
-    assert why("qemu", line, ram=True) == (f"its memory cannot be saved with {key}" if held else "")
+    assert why("qemu", line, ram=True) == (f"RAM cannot be saved because of the device {key}" if held else "")
     assert why("qemu", line) == ""

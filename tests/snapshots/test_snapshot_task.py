@@ -145,16 +145,16 @@ def test_a_cleanup_that_fails_leaves_no_lock_either(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("program", "lock", "task", "rest", "why"),
     [
-        ("qm", "backup", "vzdump:", "", "a task works on 100"),
+        ("qm", "backup", "vzdump:", "", "a task is still using guest 100"),
         ("qm", "snapshot-delete", "vzdump:", "", ""),
         ("qm", "rollback", "vzdump:", "", ""),
         ("qm", "migrate", "vzdump:", "", ""),
         ("pct", "snapshot", "vzdump:", "", ""),
-        ("pct", "snapshot", "vzdump:", "[vzdump]\nsnapstate: prepare\n", "a task works on 100"),
-        ("qm", "clone", "qmclone:101", "", "a task works on 100"),
-        ("pct", "create", "vzclone:101", "", "a task works on 100"),
+        ("pct", "snapshot", "vzdump:", "[vzdump]\nsnapstate: prepare\n", "a task is still using guest 100"),
+        ("qm", "clone", "qmclone:101", "", "a task is still using guest 100"),
+        ("pct", "create", "vzclone:101", "", "a task is still using guest 100"),
         ("qm", "create", "qmrestore:101", "", ""),
-        ("qm", "snapshot", "qmsnapshot:100", "", "a task works on 100"),
+        ("qm", "snapshot", "qmsnapshot:100", "", "a task is still using guest 100"),
         ("qm", "snapshot", "qmsnapshot:101", "", ""),
         ("qm", "snapshot", "vncproxy:100", "", ""),
     ],
@@ -173,9 +173,9 @@ def test_a_lock_is_taken_off_where_no_task_can_hold_it(
 @pytest.mark.parametrize(
     ("lock", "holder", "why"),
     [
-        ("mounted", "mountpoint", "the disks of 100 are mounted: pct unmount 100"),
-        ("fstrim", "pgrep", "pct fstrim works on 100"),
-        ("create", "pgrep", "qm importovf works on 100"),
+        ("mounted", "mountpoint", "CT 100 is mounted; unmount it first: pct unmount 100"),
+        ("fstrim", "pgrep", "pct fstrim is still running for CT 100"),
+        ("create", "pgrep", "qm importovf is still running for VM 100"),
     ],
 )
 def test_what_is_done_by_hand_has_a_lock_and_no_task(tmp_path: Path, lock: str, holder: str, why: str) -> None:

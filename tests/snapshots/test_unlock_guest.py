@@ -121,7 +121,7 @@ def test_without_a_lock_there_is_nothing_to_do(tmp_path: Path) -> None:
 
 
 def test_it_is_about_one_guest(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="'@all' means 2 guests"):
+    with pytest.raises(UsageError, match="'@all' selects 2 guests"):
         planned(locked(tmp_path / "stage"), guest="@all")
 
 
