@@ -104,7 +104,7 @@ class Expected(Procedure[Premise]):
         lines = [f"with quorum, HA and start-at-boot can start guests on {listed(premise.present)}"]
         if guests:
             lines.append(f"guests of {offline} that could run twice: {listed(guests)}")
-        return (*lines, f"worst case, if {offline} is still running: split brain and data loss")
+        return (*lines, f"worst case: split brain and data loss if any of these nodes still runs: {offline}")
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return who is left, who is away, and what was expected."""

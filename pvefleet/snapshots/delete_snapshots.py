@@ -142,8 +142,9 @@ class _Deletion(Procedure[Premise]):
         vmids = {going.place.vmid for going in losing}
         guests = (guest for guest, _ in self._chosen(facts).going if guest.vmid in vmids)
         pausing = [guest.vmid for guest in guests if snapshot_removal.may_pause(facts, guest)]
+        owners = f"{'guest' if len(vmids) == 1 else 'guests'} {listed(sorted(vmids))}"
         return (
-            f"{snapshots} will be deleted permanently, of {listed([going.place.shown for going in losing])}",
+            f"{snapshots} of {owners} will be deleted permanently",
             f"VMs that may pause during the deletion: {listed(pausing)}" if pausing else "no guest is stopped",
         )
 

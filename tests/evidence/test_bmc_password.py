@@ -61,7 +61,7 @@ def test_a_file_that_others_can_read_is_refused(tmp_path: Path, mode: int) -> No
     path.chmod(mode)
     with pytest.raises(InventoryError, match="other users can read") as caught:
         fetched(PasswordSource("file", (str(path),)))
-    assert caught.value.hint == f"chmod 600 {path}"
+    assert caught.value.hint == f"run: chmod 600 {path}"
 
 
 def test_an_empty_file(tmp_path: Path) -> None:

@@ -68,7 +68,8 @@ class TestRungs:
             ("EVD-E-0001", False),
             ("EVD-W-0004", False),
         ]
-        assert proof.findings[0].evidence == (f"pve03: {way.value} x: answers",)
+        name = {Way.MEMBER: "membership", Way.AGENT: "LRM"}.get(way, way.value)
+        assert proof.findings[0].evidence == (f"pve03: {name} x: answers",)
 
     def test_a_bmc_that_says_on_is_a_sign_of_life(self) -> None:
         proof = judge(silent(word=WORD, power=(PowerReading(1.0, Power.ON, "PowerState On"),)), Level.E3)
@@ -284,9 +285,7 @@ class TestWhateverWasSeen:
         proof = judge(
             replace(evidence, looks=tuple(one for one in evidence.looks if one.sign is not Sign.ALIVE)), Level.E4
         )
-        counted = (
-            proof.rungs[0].why.removeprefix("silent on every path from ").split(" and ") if proof.rungs[0].holds else []
-        )
+        counted = proof.rungs[0].why.split(" any probe from ")[1].split(" and ") if proof.rungs[0].holds else []
         assert not {name for name, _, _ in heard} & set(counted)
 
     @given(evidences(), st.sampled_from(list(Level)))

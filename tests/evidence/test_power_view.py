@@ -20,7 +20,7 @@ from tests.evidence.test_checks import WORD, silent
 from tests.support.presented import present
 
 UNPLUGGED = "fab node.power pve02 on --accept QUO-W-0003:pve02='its cluster network is unplugged'"
-FORCED = EXPECTED_VOTES_SET_BY_HAND.finding("pve02", "quorum was set by hand", fix=f"Unplug it, then: {UNPLUGGED}")
+FORCED = EXPECTED_VOTES_SET_BY_HAND.finding("pve02", "quorum was set by hand", fix=f"Unplug it, then: `{UNPLUGGED}`")
 REMOVED = MUST_NOT_BOOT_AGAIN.finding("pve02", "it was removed")
 FOREIGN = OTHER_MACHINES_BMC.finding("pve02", "it is another machine's")
 
@@ -46,7 +46,7 @@ def test_a_plan_that_is_refused_asks_for_nothing(outcome: PowerOutcome, against:
     keys = () if outcome is PowerOutcome.WOULD else (f"{against.code}:pve02",)
     text = shown(outcome, findings=(against,), refusals=keys, confirmation="pve02")
     assert "Result   refused; no changes were made\n" in text
-    assert "Consent" not in text
+    assert "Confirm  type" not in text
     assert text.endswith(f"\nnext: {then}\n")
 
 
@@ -91,3 +91,13 @@ def test_who_is_not_looked_for_well_enough_is_helped_by_more_nodes() -> None:
     (found,) = judge(silent("pve01"), Level.E3).findings
     assert found.code == "EVD-E-0002"
     assert "fab cluster.nodes. Then check again: fab node.evidence pve02" in found.fix
+
+
+def test_planned_power_off_ends_with_its_impact_on_the_guests() -> None:
+    text = shown(PowerOutcome.WOULD, guests=("100 (qemu)", "105 (lxc)"), confirmation="pve02")
+
+    assert text.splitlines()[-2:] == [
+        "Impact: running guests on pve02 are stopped hard and lose unsaved data",
+        "        guests on pve02: 100 (qemu), 105 (lxc)",
+    ]
+    assert "Impact" not in shown(PowerOutcome.OFF, guests=("100 (qemu)",))

@@ -58,7 +58,7 @@ def run(
 def said(world: Cluster, *runs: KnownRun, unread: tuple[str, ...] = ("pve02",)) -> list[str]:
     known = Known(tuple(runs), (), tuple((name, "no answer") for name in unread), ())
     found = list(return_findings(world.facts(*READS), ENTRY, known))
-    assert [objection(one.fix) for one in found] == [""] * len(found)
+    assert [objection(one) for one in found] == [""] * len(found)
     return [f"{one.code}:{one.subject}" for one in found]
 
 

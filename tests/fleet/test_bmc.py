@@ -141,7 +141,7 @@ class TestRedfish:
             machine.bmc(endpoint=endpoint).status()
 
     def test_an_authority_that_is_not_there(self, machine: Machine, tmp_path: Path) -> None:
-        with pytest.raises(BmcError, match=r"cannot be trusted: .*nowhere"):
+        with pytest.raises(BmcError, match=r"cannot load CA file .*nowhere"):
             machine.bmc(fingerprint="", cafile=tmp_path / "nowhere").status()
 
 
@@ -268,7 +268,9 @@ class TestOddAnswers:
         "reset", [{}, {"target": "https://elsewhere/"}, {"target": "/r", "ResetType@Redfish.AllowableValues": ["On"]}]
     )
     def test_no_way_to_cut_the_power(self, odd: Callable[..., Odd], reset: dict[str, object]) -> None:
-        with pytest.raises(BmcError, match=r"offers no reset|cannot cut the power; it offers On"):
+        with pytest.raises(
+            BmcError, match=r"does not provide the Redfish action|forced power-off; supported reset types: On"
+        ):
             odd(http({"Actions": {"#ComputerSystem.Reset": reset}})).bmc.off()
 
     def test_several_systems_have_to_be_told_apart(self, certificate: Path, odd: Callable[..., Odd]) -> None:
@@ -306,7 +308,7 @@ class TestOddAnswers:
         port = other.bmc._entry.endpoint.port
         for location in (
             f"https://127.0.0.1:{port}/redfish/v1/",
-            f"//127.0.0.1:{port}/redfish/v1",
+            f"//127.0.0.1:{port}/",
             f"http://127.0.0.1:{port}/",
         ):
             with pytest.raises(BmcError, match="which was not followed"):

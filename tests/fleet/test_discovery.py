@@ -185,10 +185,7 @@ def test_by_its_fingerprint_it_is_trusted_and_the_file_still_asked_about(site: S
     error = refused(site, hosts, cluster.first.endpoint, yes=False, fingerprint=key.fingerprint)
 
     assert (error.message, error.exit_code) == (
-        (
-            "/dev/shm/stB/test_by_its_fingerprint_it_is_0/config/hosts.toml was not written: there is no "
-            "terminal to ask for confirmation"
-        ),
+        f"{hosts} was not written: there is no terminal to ask for confirmation",
         3,
     )
 

@@ -144,6 +144,6 @@ def test_what_would_be_no_hosts_toml_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "hosts.toml"
     path.write_text(TABLES)
 
-    with pytest.raises(Refused, match=r"cannot take it: .*is the address of pve01 already"):
+    with pytest.raises(Refused, match=r"would make .* invalid: .*is already the address of pve01"):
         read_hosts_file(path).changed([Change(NODE, {"address": "10.0.1.11"})])
     assert tomllib.loads(path.read_text())

@@ -235,7 +235,7 @@ class TestSelect:
     def test_a_command_that_could_end_a_node_suggests_no_other(self, inventory: Inventory, typed: str) -> None:
         with pytest.raises(UsageError) as caught:
             select(inventory, [typed], guess=False)
-        assert caught.value.hint.startswith("known: ")
+        assert caught.value.hint.startswith("known names: ")
 
     @pytest.mark.parametrize(("typed", "meant"), [("pve2", "pve02"), ("@rak", "@rack")])
     def test_but_it_names_the_one_that_was_mistyped(self, inventory: Inventory, typed: str, meant: str) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -127,7 +128,7 @@ MISTAKES = {
         "pve01.bmc.type: unknown BMC type 'ilo'",
         '"ipmitool" or "redfish"',
     ),
-    "plain-text passwords are not allowed": (
+    "a password": (
         NODE + "bmc = {type='ipmitool', address='x', user='u', password='hunter2'}",
         'pve01.bmc.password: must be "prompt" or a table with one of env, file or command',
         "",
@@ -244,7 +245,7 @@ SHOWN = {
 """Files, and the end of the hint: the line that stands there with the operator's own values, as it should be."""
 TWICE = {
     "a node": (TWO + NODE, "lines 1 and 5: [clusters.prod.nodes.pve01] is defined twice"),
-    "the separate key 'user'": (NODE + "user = 'a'\nuser = 'b'", "lines 3 and 4: user is defined twice"),
+    "a key": (NODE + "user = 'a'\nuser = 'b'", "lines 3 and 4: user is defined twice"),
     "a node of two clusters": (
         NODE + "\n[clusters.b.nodes.pve01]\naddress = 'x'",
         "lines 1 and 4: clusters.b.nodes.pve01: cluster prod",
@@ -274,7 +275,7 @@ class TestMistakes:
     def test_no_name_is_proposed_where_two_are_as_near(self, tmp_path: Path) -> None:
         with pytest.raises(InventoryError) as caught:
             loaded(tmp_path, TWO + "[groups]\nr = ['pve03']")
-        assert "write" not in caught.value.hint
+        assert not re.search(r"change line|add the node's|add a line", caught.value.hint)
 
     @pytest.mark.parametrize(
         "bmc", ["passwort = 'hunter2'", "password = hunter2", "typ = 'ipmitool'\npassword = 'hunter2'"]

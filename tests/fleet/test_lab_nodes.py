@@ -127,7 +127,7 @@ def test_a_node_that_dies_under_a_command_leaves_its_outcome_unknown(lab: Lab, n
     killer.start()
     error, took = refused(OutcomeUnknown, nodes[1], "sleep", "30", timeout=2)
     killer.join()
-    assert "whether it took effect is not known" in error.message
+    assert "the outcome is unknown" in error.message
     assert took < 10
 
 
@@ -138,7 +138,7 @@ def test_while_pmxcfs_is_stopped_new_logins_fail_and_open_ones_go_on(
     error, _ = refused(Unreachable, another("pve01"))
     assert isinstance(error, Unreachable)
     assert error.reason is Reason.AUTH_REJECTED
-    assert "`fab -H pve01 node.prepare`" in error.hint
+    assert "fab -H pve01 node.prepare" in error.hint
     assert nodes[0].run(("systemctl", "start", "pve-cluster"), timeout=30).exit == 0
 
 
@@ -150,7 +150,7 @@ def test_while_pmxcfs_hangs_it_is_named_and_open_connections_go_on(
     error, took = refused(Unreachable, another("pve01"))
     assert isinstance(error, Unreachable)
     assert error.reason is Reason.AUTH_TIMEOUT
-    assert "pmxcfs hangs" in error.hint
+    assert "pmxcfs (/etc/pve), which holds authorized_keys, probably hangs" in error.hint
     assert took < CONNECT_SECONDS + SLACK
     error, took = refused(TimedOut, nodes[0], "cat", "/etc/pve/.members", timeout=1)
     assert took < 6

@@ -161,4 +161,5 @@ def test_on_a_node_it_says_what_to_type(conf: str, name: str, where: str) -> Non
 
     with pytest.raises(UsageError) as told:
         open_shell(fleet, name)
-    assert (told.value.message, told.value.hint) == (f"on a node itself, type: ssh root@{where}", "")
+    assert told.value.message == "node.ssh is not available when only the local node is used"
+    assert told.value.hint.endswith(f": ssh root@{where}")

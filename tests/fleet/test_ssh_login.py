@@ -76,7 +76,7 @@ class TestHostKeys:
             file.write(f"@revoked * {key.get_name()} {key.get_base64()}\n")
         error, _ = refusal(site.node(server))
         assert error.reason is Reason.HOST_KEY_CHANGED
-        assert "revokes" in error.message
+        assert "is revoked in" in error.message
 
     def test_a_broken_line_is_named_where_the_key_is_missing(self, site: Site) -> None:
         site.known_hosts.write_text("pve01 ssh-ed25519 nonsense\n")

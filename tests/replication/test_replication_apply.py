@@ -92,6 +92,7 @@ def test_what_the_file_does_not_ask_for_is_named_and_only_deleted_where_that_is_
     assert [(one.code, one.evidence) for one in kept.findings] == [("JOB-I-0011", ("102-0 to pve01", "102-1 to pve03"))]
     assert steps(pruned) == ["prune"]
     assert (kept.confirmation, pruned.confirmation) == ("", "delete 2 replicas")
+    assert (kept.impact, pruned.impact[0]) == ((), "the replicas of these jobs are deleted: 102-0, 102-1")
     assert pruned.steps[0].commands == ("pve01: pvesr delete 102-0", "pve01: pvesr delete 102-1")
 
 

@@ -255,6 +255,11 @@ def test_the_plan_says_what_becomes_of_the_copy_and_asks_for_words_to_delete_it(
     assert deleted.confirmation == "delete the replica of 100-0"
     assert deleted.findings[0].message == "the replica of guest 100 on pve02 will be deleted"
     assert deleted.findings[0].evidence == ("rpool/data/vm-100-disk-0: 4.0 GiB", "other replicas: none")
+    assert deleted.impact == (
+        "guest 100 is not interrupted, but can no longer fail over to pve02",
+        "guest 100 has no other replica",
+    )
+    assert kept.impact == ("guest 100 is no longer replicated to pve02",)
     assert kept.confirmation == ""
     assert kept.findings[0].message == "the replica of guest 100 on pve02 is kept, but no longer updated"
 

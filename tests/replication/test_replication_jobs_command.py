@@ -55,8 +55,8 @@ def test_a_target_may_be_typed_as_a_host_name() -> None:
         ({"target": "pve2"}, "node 'pve2' is not defined in hosts.toml", "did you mean pve02?"),
         ({"schedule": "*/60"}, "invalid schedule: expected a weekday", "for every hour write *:00"),
         ({"schedule": "2015-10-21"}, "has no future runs", "explain-schedule"),
-        ({"rate": "0"}, "at least 1 (MB/s)", ""),
-        ({"rate": "nan"}, "at least 1 (MB/s)", ""),
+        ({"rate": "0"}, "a number of at least 1", ""),
+        ({"rate": "nan"}, "a number of at least 1", ""),
         ({"comment": "two\nlines"}, "single line", ""),
     ],
 )
@@ -94,7 +94,7 @@ def test_a_file_of_copies(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("old", "new", "why"),
     [
-        ("[[copies]]", "[[copy]]", r"does not hold \[\[copies\]\] tables alone"),
+        ("[[copies]]", "[[copy]]", r"must contain only \[\[copies\]\] tables"),
         ("rate = 50", "speed = 50", "entry 1: unknown key 'speed'"),
         ("rate = 50", "rate = true", "entry 1: rate must be a number"),
         ('guests = "@tag-db"', "", "entry 1: guests is missing"),

@@ -69,7 +69,7 @@ HERE = Environment({}, interactive=False)
 @pytest.mark.parametrize(
     ("text", "zone", "count", "said"),
     [
-        (" ", "", "5", "requires a schedule (calendar event)"),
+        (" ", "", "5", "requires a schedule"),
         ("*/15", "", "0", "a number from 1 to 1000"),
         ("*/15", "", "many", "a number from 1 to 1000"),
         ("*/15", "Mars/Olympus", "5", "unknown time zone"),

@@ -74,7 +74,7 @@ def test_every_state_has_its_word(monkeypatch: pytest.MonkeyPatch) -> None:
         "100-0": "ok",
         "101-0": "failing            none",
         "102-0": "late",
-        "103-0": "target",
+        "103-0": "needs target",
         "104-0": "unknown               ?  ?",
         "105-0": "disabled          3d 0h  -",
         "106-0": "removing",
@@ -166,7 +166,7 @@ def test_one_nodes_view_says_that_it_is_one(monkeypatch: pytest.MonkeyPatch) -> 
     printed = text(replication_report(world.replication(here="pve01")), monkeypatch)
 
     assert "from pve01 only" in printed
-    assert "Nothing wrong in the view of pve01; the other nodes were not seen." in printed
+    assert "No problems found from pve01; the other nodes were not checked." in printed
 
 
 def test_a_cluster_without_jobs_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -195,7 +195,7 @@ def test_a_schedule_is_explained_with_its_next_runs_and_the_days_on_which_clocks
 
     assert lines[:3] == ["Schedule   2:30", "Meaning    at 02:30 every day", "Time zone  Europe/Berlin"]
     assert "2026-03-30 02:30:00+02:00  Monday     2026-03-30 00:30:00+00:00  1d 12h" in lines
-    assert "2026-03-29 03:00  +1h 0m  03-28 02:30      03-30 02:30  1d 23h    1d 0h" in lines
+    assert "2026-03-29 03:00  +1h 0m  03-28 02:30      03-30 02:30  1d 23h      1d 0h" in lines
 
 
 def test_traps_come_before_the_runs(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -204,8 +204,8 @@ def test_traps_come_before_the_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     printed = text(report, monkeypatch)
 
     assert int(report.exit_code) == 4
-    assert printed.index("CAREFUL") < printed.index("NEXT RUNS")
-    assert "It never comes." in text(explained("2015-10-21"), monkeypatch)
+    assert printed.index("WARNING  ") < printed.index("NEXT RUNS")
+    assert "This schedule has no future runs." in text(explained("2015-10-21"), monkeypatch)
 
 
 @pytest.mark.parametrize("schedule", ["2:30", "mon..fri 22", "2015-10-21", "*/15 UTC"])

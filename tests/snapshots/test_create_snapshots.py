@@ -99,7 +99,7 @@ def test_a_group_begins_together_once_all_are_free_and_tells_how_far_apart_it_wa
     times = [int(stage.guests.conf(100 + number).snapshots[NAME]["snaptime"]) for number in range(12)]
     apart = max(times) - min(times)
     assert apart <= 1
-    assert [note.partition(",")[0] for note in report.notes] == [f"taken {apart} s apart"]
+    assert [note.partition(",")[0] for note in report.notes] == [f"The snapshots were taken {apart} s apart"]
 
 
 def test_of_a_group_with_a_lock_that_was_left_nothing_is_taken(tmp_path: Path) -> None:
@@ -231,7 +231,7 @@ def test_one_of_that_name_from_before_does_not_pass_for_the_new_one(tmp_path: Pa
 
     assert report.refusals == ("SNT-W-0026:before",)
     assert [(one.message, one.evidence) for one in report.findings] == [
-        ("these guests already have a snapshot named before: 100", ("100: 2026-05-28T20:26:40Z",))
+        ("these guests already have a snapshot named before: 100", ("100: taken at 2026-05-28T20:26:40Z",))
     ]
 
 

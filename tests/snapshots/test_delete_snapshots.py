@@ -401,3 +401,12 @@ def test_killed_at_any_moment_nothing_goes_that_was_not_meant(tmp_path: Path, ho
             assert len(stage.guests.snapshots(vmid)) in (4, 5), moment
             assert report is None or how is runs.undo or len(stage.guests.snapshots(vmid)) == 4, moment
         assert report is None or report.state in (RunState.DONE, RunState.UNDONE), (moment, report.steps)
+
+
+def test_deletion_impact_counts_the_snapshots_and_names_the_guests(tmp_path: Path) -> None:
+    process = staged(tmp_path / "stage", world()).process("one")
+
+    assert planned(process, delete("by-hand", "100,101")).report.impact == (
+        "2 snapshots of guests 100, 101 will be deleted permanently",
+        "no guest is stopped",
+    )

@@ -273,3 +273,16 @@ def test_killed_at_any_moment_and_resumed_the_guest_goes_back_once(tmp_path: Pat
             assert report.state is RunState.DONE, (moment, report.steps)
             assert stage.run == ["qm rollback 100 three"], moment
             assert "state started" in stage.guests.ha.resources, moment
+
+
+def test_rollback_impact_states_data_loss_downtime_and_deleted_snapshots(tmp_path: Path) -> None:
+    process = staged(tmp_path / "stage", world()).process("one")
+
+    assert planned(process, back("one"), NEWER).report.impact == (
+        "VM 100 on pve01 loses all data written since 2026-11-18T10:16:40Z",
+        "VM 100 on pve01 is stopped hard and stays stopped after the rollback",
+        "newer snapshots are deleted: three, two",
+    )
+    assert planned(process, back(start=True)).report.impact[1:] == (
+        "VM 100 on pve01 is stopped hard and is down until the rollback has finished",
+    )

@@ -82,7 +82,7 @@ class TestEvidence:
         ran = until(Operator(inventory), silent)
         assert (ran.exit, held(ran)) == (4, ["E1"])
         assert [one["power"] for one in ran.document["power"]] == ["unknown", "unknown"]
-        assert "NOT_SET_ANYWHERE, which is not set" in ran.document["power"][0]["why"]
+        assert "NOT_SET_ANYWHERE is not set" in ran.document["power"][0]["why"]
 
     def test_where_there_is_no_bmc_a_statement_is_enough_and_silence_is_not(
         self, without_bmc: Operator, lab: Lab
@@ -141,8 +141,8 @@ class TestEvidence:
         until(operator, silent)
         ran = operator.fab("node.evidence", "pve02")
         assert ran.exit == 0
-        assert "E4   yes  its BMC read off twice" in ran.out
-        assert "pve02 is proven down" in ran.out
+        assert "E4   yes  the BMC reported power off twice" in ran.out
+        assert "pve02 is confirmed down" in ran.out
 
     @pytest.mark.parametrize("argv", [("pve02", "--confirm", "pve02 is off"), ("pve2",), ("pve02", "--reason", "x")])
     def test_half_a_statement_or_no_such_node(self, operator: Operator, argv: tuple[str, ...]) -> None:
@@ -153,7 +153,7 @@ class TestPower:
     def test_it_is_about_one_node(self, operator: Operator) -> None:
         ran = operator.fab("-H", "pve01", "node.power", "pve02", "status")
         assert ran.exit == 2
-        assert "-H says pve01, and the words behind it pve02" in ran.err
+        assert "the node arguments pve02 conflict with -H pve01" in ran.err
 
     def test_status_says_whose_power_it_is(self, operator: Operator) -> None:
         ran = operator.fab("node.power", "pve02", "status")
@@ -167,7 +167,7 @@ class TestPower:
     ) -> None:
         ran = operator.fab("node.power", "pve02", "off", *typed)
         assert ran.exit == 3
-        assert "nothing was changed" in ran.err
+        assert "no changes were made" in ran.err
         assert lab.bmc("pve02") == "on"
 
     def test_the_plan_says_what_to_type(self, operator: Operator, lab: Lab) -> None:
@@ -196,13 +196,13 @@ class TestPower:
         lab.bmc_fault("pve02", "deny")
         ran = operator.fab("node.power", "pve02", "off", "--confirm", "kill pve02")
         assert ran.exit == 11
-        assert "refuses our login" in ran.err
+        assert "rejected the login" in ran.err
         assert lab.bmc("pve02") == "on"
 
     def test_no_bmc_is_a_matter_of_the_inventory(self, without_bmc: Operator) -> None:
         ran = without_bmc.fab("node.power", "pve02", "status")
         assert ran.exit == 2
-        assert "names no BMC for pve02" in ran.err
+        assert "no BMC is configured for pve02" in ran.err
 
     def test_the_password_is_nowhere(self, operator: Operator, lab: Lab) -> None:
         password = lab.state.bmc_password.read_text().strip()

@@ -44,7 +44,7 @@ def test_the_last_of_three_gets_quorum_once_the_others_power_is_proven_off(
 
     early = operator.fab(*expected, "--restore", "--yes", **state)
     assert early.exit == 3
-    assert "still away" in early.err
+    assert "still offline" in early.err
     lab.restore()
     assert well(operator, lab)
     assert operator.fab(*expected, "--restore", "--yes", **state).exit == 0
@@ -82,7 +82,7 @@ def test_killed_while_it_lowers_the_votes_it_is_gone_on_with(operator: Operator,
     # Whoever returns raises the expected votes: with everybody back nothing is left to do.
     restored = operator.fab("cluster.expected", "--restore", "--yes", PVEFLEET_STATE=str(tmp_path / "two"))
     assert restored.exit == 0
-    assert "Nothing has to be done on lab: corosync expects the votes of all nodes." in restored.out
+    assert "Nothing to do on lab: expected votes already equal the total of all nodes." in restored.out
 
 
 @pytest.mark.parametrize("how", ["partitioned", "frozen", "no ssh, no pmxcfs"])

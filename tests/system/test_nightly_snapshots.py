@@ -50,7 +50,7 @@ def test_cron_is_silent_while_a_backup_runs_and_another_operator_is_at_work(
     lab.exec("pve01", ["pkill", "-xf", "sleep 250"])
     first.join()
 
-    assert (second.exit, "another change holds the cluster: run" in second.err) == (3, True)
+    assert (second.exit, "another change has locked the cluster: run" in second.err) == (3, True)
     assert [(one.exit, one.out, one.err) for one in ran] == [(0, "", "")]
     (taken,) = [name for name in names(operator, 100) if name.startswith("auto-daily-")]
     assert cron.fab("snapshot.apply", "daily").exit == 0
@@ -77,5 +77,5 @@ def test_a_night_that_was_cut_off_does_not_cost_the_next(operator: Operator, inv
     assert elsewhere.exit == 3
     assert (ran.exit, ran.out) == (0, ""), ran.err
     (note,) = ran.err.splitlines()
-    assert note.endswith("was broken off, and is closed now")
+    assert note.startswith("note  closed interrupted run ")
     assert all(sum(name.startswith("auto-daily-") for name in names(operator, vmid)) == 1 for vmid in (100, 101, 102))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -160,7 +161,7 @@ def test_with_pmxcfs_stopped_on_the_source_its_state_is_still_read(operator: Ope
     # Without node.prepare a login needs pmxcfs: then the node was not read, which is said.
     assert row["state"] in ("ok", "not-seen")
     # Its age is then that of the snapshots on the target, if the lab has made a first copy by now.
-    by_target = "the age is by the snapshots on pve02" in row["note"]
+    by_target = "age taken from the snapshots on pve02" in row["note"]
     assert (row["state"], by_target) != ("ok", True)
     assert (row["lag_seconds"] is not None) == (row["state"] == "ok" or by_target)
 
@@ -174,9 +175,9 @@ def test_the_log_comes_from_the_node_that_runs_the_job(operator: Operator, jobs:
 
     log = one.document["logs"][0]
     assert (log["node"], log["end"], log["whole"], len(log["lines"])) == ("pve02", "error", True, 3)
-    assert f"{job} on pve02: ended with an error" in every.out
+    assert f"{job} on pve02: failed" in every.out
     assert none.exit == 2
-    assert "there is no replication job" in none.err
+    assert re.search(r"replication job '[\d-]+' does not exist", none.err)
 
 
 def test_the_list_says_what_schedules_mean(operator: Operator, jobs: Jobs) -> None:

@@ -89,13 +89,14 @@ def test_from_its_first_copy_to_its_end(operator: Operator, lab: Lab, tmp_path: 
 
     file = tmp_path / "copies.toml"
     file.write_text(FILE)
-    assert "Nothing has to be done on lab" in fab("replication.apply", str(file)).out
+    assert "Nothing to do on lab" in fab("replication.apply", str(file)).out
     file.write_text(FILE.replace("hourly", "*/30", 1))
     fab("replication.apply", str(file), "--yes")
-    assert "Nothing has to be done on lab" in fab("replication.apply", str(file)).out
+    assert "Nothing to do on lab" in fab("replication.apply", str(file)).out
 
     unconfirmed = fab("replication.delete", "103-0", "--yes", exit_=3)
-    assert "delete the copy of 103-0" in unconfirmed.err
+    assert "delete the replica of 103-0" in unconfirmed.err
+    # Scripts still pass the text of release 0.2.0.
     fab("replication.delete", "103-0", "--confirm", "delete the copy of 103-0")
     assert lab.exec("pve02", ["zfs", "list", DISK])[0] != 0
     assert read(lab, "pve01", 15) == "orders of today"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -94,11 +95,11 @@ def test_it_goes_on_when_nobody_listens_any_more(
 ) -> None:
     fab = f"{Path(sys.executable).with_name('fab')} snapshot.rollback {guest} kept --confirm '{guest} kept'"
     environment = os.environ | {"PVEFLEET_HOSTS": str(operator.hosts), "PVEFLEET_STATE": str(tmp_path)}
-    piped = ["bash", "-c", f"{fab} 2>&1 | grep -m1 begun; exit ${{PIPESTATUS[0]}}"]
+    piped = ["bash", "-c", f"{fab} 2>&1 | grep -m1 '^run .* started'; exit ${{PIPESTATUS[0]}}"]
     ran = subprocess.run(piped, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=120, check=False)
 
     assert (ran.returncode, ran.stderr) == (0, "")
-    assert ran.stdout.endswith(f"begun: roll guest {guest} back to kept\n")
+    assert re.fullmatch(r"run \S+ started\n", ran.stdout)
     newest = operator.runs()[0]
     assert (newest["procedure"], newest["state"]) == ("snapshot.rollback", "done")
     starts_again(lab, ha)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -79,7 +80,8 @@ def test_taken_pruned_and_gone_back_to(operator: Operator, lab: Lab) -> None:
 
     # 100 has both still: the newer one is in the way, and the machine runs.
     refused = operator.fab("snapshot.rollback", "100", "one", "--confirm", "100 one")
-    assert (refused.exit, "SNT-W-0016:100" in refused.err) == (3, True)
+    assert (refused.exit, "blocked by SNT-W-0016" in refused.err) == (3, True)
+    assert "newer snapshots of VM 100" in refused.err
     back = operator.fab(
         "snapshot.rollback", "100", "one", "--start", "--confirm", "100 one", "--accept", "SNT-W-0016=a test"
     )
@@ -121,7 +123,7 @@ def test_what_a_killed_task_leaves_is_named_unlocked_and_deleted(operator: Opera
     failed = operator.fab("snapshot.create", "100,101", "after", "--yes", "--json")
     assert failed.exit == 20
     phases = {step["id"]: (step["phase"], step["why"]) for step in report(failed)["steps"]}
-    assert phases["create/100"] == ("refused", "VM 100 is locked (snapshot), and nothing works on it")
+    assert phases["create/100"] == ("refused", "VM 100 is locked (snapshot), but no task is running for it")
     assert phases["create/101"][0] == "done"
 
     assert operator.fab("snapshot.unlock", "100", "--yes").exit == 0
@@ -184,7 +186,8 @@ def test_with_its_memory_in_the_snapshot_a_machine_runs_on(operator: Operator, l
 def test_nothing_is_stopped_for_a_rollback_that_cannot_be(operator: Operator, lab: Lab) -> None:
     def refused(code: str) -> None:
         back = operator.fab("snapshot.rollback", "100", "pre-upgrade", "--confirm", "100 pre-upgrade")
-        assert (back.exit, f"{code}:100" in back.err) == (3, True), back.err
+        assert back.exit == 3, back.err
+        assert re.search(rf"blocked by .*{code}", back.err), back.err
         assert lab.exec("pve01", ["qm", "status", "100"])[1] == b"status: running\n"
 
     strange = "rpool/data/vm-100-disk-0@autosnap_hourly"
@@ -225,7 +228,7 @@ def test_a_deletion_that_fails_again_and_again_leaves_no_lock(operator: Operator
     code, lines, _ = Changing(operator.hosts, tmp_path, "snapshot.delete", "100", "sent", "--yes").end()
 
     assert code == 21
-    why = "dataset is busy (exit 255); the snapshot is half deleted, after 5 attempts"
+    why = "dataset is busy (exit 255); the snapshot was only partially deleted, after 5 attempts"
     assert lines[-1]["steps"][0]["why"].endswith(why)
     listed = operator.fab("snapshot.list", "--guests", "100", "--json")
     assert [(row["lock"], row["snapshots"][-1]["snapstate"]) for row in listed.document["guests"]] == [("", "delete")]
@@ -242,7 +245,7 @@ def test_a_disk_that_takes_no_snapshots_and_a_template_are_named(operator: Opera
     try:
         ran = operator.fab("snapshot.create", "101,191,192", "asked", "--yes", "--json")
         whys = {step["id"]: step["why"] for step in report(ran)["steps"] if step["phase"] != "done"}
-        why = "scsi0 is local:191/vm-191-disk-0.raw, of which the storage makes no snapshots"
+        why = "scsi0 (local:191/vm-191-disk-0.raw) does not support snapshots with this storage and format"
         assert (ran.exit, whys) == (20, {"create/191": why})
         plan = operator.fab("snapshot.create", "101,192", "other", "--plan", "--json")
         assert ("SNT-I-0001", "lab") in plan.findings
@@ -267,11 +270,11 @@ def test_a_snapshot_that_a_disk_lacks_is_not_gone_back_to_and_deleted_by_force_a
     operator: Operator, lab: Lab, two_disks: int
 ) -> None:
     vmid = str(two_disks)
-    back = operator.fab("snapshot.rollback", vmid, "torn", "--confirm", f"{vmid} torn")
-    assert (back.exit, "rpool/data/vm-190-disk-1 on pve01 has no snapshot torn" in back.err) == (3, True)
+    back = operator.fab("snapshot.rollback", vmid, "torn", "--confirm", f"{vmid} torn", "--json")
+    assert (back.exit, "snapshot torn is missing on rpool/data/vm-190-disk-1 (pve01)" in back.err) == (3, True)
     found = operator.fab("snapshot.orphans")
     assert (found.exit, "torn" in found.out) == (4, True)
-    refused = operator.fab("snapshot.delete", vmid, "torn", "--yes")
+    refused = operator.fab("snapshot.delete", vmid, "torn", "--yes", "--json")
     assert (refused.exit, "SNT-W-0007:190/torn" in refused.err) == (3, True)
     assert "lock" not in lab.exec("pve01", ["qm", "config", vmid])[1].decode()
 
@@ -339,7 +342,7 @@ def test_the_newest_link_of_a_tpms_chain_goes_with_the_machine_off_alone(
         return [step["why"] for step in report(ran)["steps"]]
 
     live = operator.fab("snapshot.create", sealed, "live", "--ram", "--yes", "--json")
-    why = "VM 193 on pve01 with RAM: its memory cannot be saved with amd-sev"
+    why = "VM 193 on pve01 with RAM: RAM cannot be saved because of the device amd-sev"
     assert (live.exit, why in live.err) == (3, True), live.err
     for name in ("one", "two"):
         assert operator.fab("snapshot.create", sealed, name, "--yes").exit == 0
@@ -354,7 +357,7 @@ def test_the_newest_link_of_a_tpms_chain_goes_with_the_machine_off_alone(
         "",
         [("one", ""), ("two", "")],
     )
-    back = operator.fab("snapshot.rollback", sealed, "one", "--confirm", f"{sealed} one")
+    back = operator.fab("snapshot.rollback", sealed, "one", "--confirm", f"{sealed} one", "--json")
     assert (back.exit, f"SNT-W-0016:{sealed}" in back.err) == (3, True)
 
     assert lab.exec("pve01", ["qm", "stop", sealed])[0] == 0

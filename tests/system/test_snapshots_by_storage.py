@@ -71,7 +71,7 @@ def test_lvm_thin_ceph_and_btrfs_go_back_to_any_snapshot_and_keep_the_newer_ones
     # Deleting one leaves the other; without it on a disk nobody goes back: LVM-thin would remove the disk first.
     assert operator.fab("snapshot.delete", spread, "one", "--yes").exit == 0
     assert lab.exec("pve01", ["sh", "-c", 'rm "$(dirname "$(pvesm path thin:x)")"/snap_*_two'])[0] == 0
-    refused = operator.fab("snapshot.rollback", spread, "two", "--confirm", f"{spread} two")
+    refused = operator.fab("snapshot.rollback", spread, "two", "--confirm", f"{spread} two", "--json")
     assert (refused.exit, f"SNT-E-0018:{spread}" in refused.err) == (3, True), refused.err
 
 
@@ -113,7 +113,7 @@ def test_a_machine_on_a_qcow2_file_stands_still_while_a_snapshot_goes_and_one_on
         plan = operator.fab("snapshot.delete", "100,196", "old", "--plan", "--json")
 
         said = {one["code"]: one["message"] for one in plan.document["findings"]}
-        assert said["SNT-I-0024"] == "they may stand still meanwhile: 196"
+        assert said["SNT-I-0024"] == "these VMs may pause while their qcow2 snapshots are deleted: 196"
     finally:
         lab.exec("pve01", ["sh", "-c", "qm stop 196; qm destroy 196"])
 
@@ -121,7 +121,7 @@ def test_a_machine_on_a_qcow2_file_stands_still_while_a_snapshot_goes_and_one_on
 def test_memory_that_would_stop_replication_is_saved_only_once_that_is_accepted(operator: Operator, lab: Lab) -> None:
     assert lab.exec("pve02", ["sh", "-c", "qm set 101 --vmstatestorage local && qm start 101"])[0] == 0
     try:
-        live = operator.fab("snapshot.create", "101", "live", "--ram", "--yes")
+        live = operator.fab("snapshot.create", "101", "live", "--ram", "--yes", "--json")
         assert (live.exit, "SNT-W-0023:101" in live.err) == (3, True), live.err
         assert operator.fab("snapshot.create", "101", "live", "--yes").exit == 0
     finally:
