@@ -205,3 +205,9 @@ def test_the_plan_grows_linearly_with_the_entries() -> None:
         return count_operations(lambda: planning.plan(asked, replace(facts), ()))
 
     assert operations(400) <= 12 * operations(40)
+
+
+def test_prune_still_accepts_the_confirmation_text_of_release_0_2_0(stage: Stage) -> None:
+    made = planned(stage.process("plan"), ApplyJobs((entry("100", *BOTH),), prune=True))
+
+    assert made.procedure.alternative_confirmations(made.premise) == ("delete 2 copies",)

@@ -359,3 +359,9 @@ def test_room_is_looked_at_before(stage: Stage) -> None:
     world_of(stage).pools.free["pve03"] = GIB
 
     assert plan(stage, CREATE).refusals == ("JOB-E-0003:pve03",)
+
+
+def test_delete_still_accepts_the_confirmation_text_of_release_0_2_0(stage: Stage) -> None:
+    made = planned(stage.process("plan"), DeleteJob("100-0"))
+
+    assert made.procedure.alternative_confirmations(made.premise) == ("delete the copy of 100-0",)

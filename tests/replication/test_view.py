@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import time
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
@@ -99,7 +100,10 @@ def test_the_reason_of_a_failure_is_in_the_table_where_there_is_room(monkeypatch
 def test_no_line_is_wider_than_the_terminal_and_none_ends_in_blanks(
     monkeypatch: pytest.MonkeyPatch, width: int, command: str, build: Callable[[ClusterFacts], Any]
 ) -> None:
-    lines = fitting(text(build(varied().replication()), monkeypatch, width))
+    report = build(varied().replication())
+    # A command is never wrapped, so that it can be pasted.
+    commands = {command for finding in report.findings for command in finding.commands}
+    lines = [line for line in fitting(text(report, monkeypatch, width)) if line.lstrip() not in commands]
 
     if command != "replication.log":
         assert max(len(line) for line in lines) <= width, command
@@ -229,3 +233,17 @@ def test_printing_grows_linearly_with_the_jobs(monkeypatch: pytest.MonkeyPatch) 
         return count_operations(lambda: text(report, monkeypatch))
 
     assert operations(1000) <= 12 * operations(100)
+
+
+def test_run_times_are_shown_in_the_operators_time_zone(monkeypatch: pytest.MonkeyPatch) -> None:
+    report = replication_report(varied().replication())
+    try:
+        with monkeypatch.context() as patch:
+            patch.setenv("TZ", "JST-9")
+            time.tzset()
+            printed = text(report, patch)
+    finally:
+        time.tzset()
+
+    assert "due 11-18 17:15" in printed
+    assert "last successful run: 2026-11-18 17:06:40 JST" in printed
