@@ -39,6 +39,7 @@ from pvefleet.cluster.timeline import TimelineReport
 from pvefleet.cluster.totem import Applies
 from pvefleet.core.evidence import EvidenceReport
 from pvefleet.core.program import NAME, PROGRAM
+from pvefleet.core.stored_names import kind_name
 from pvefleet.corosync.report import CorosyncReport
 from pvefleet.corosync.totem_keys import INTERFACE_KEYS, KEYS
 from pvefleet.evidence.power import PowerReport
@@ -182,7 +183,7 @@ def schema(command: str) -> str:
         parts = {key: made[key] for key in ("description", "$defs")}
         return json.dumps(head | parts | items, indent=2, sort_keys=False) + "\n"
     made["properties"] = {
-        "kind": {"const": report.__name__, "description": "The type of this document."},
+        "kind": {"const": kind_name(report), "description": "The type of this document."},
         "version": {"const": VERSION, "description": "Format version."},
         **{key: said for key, said in _WITHOUT_FIELD.items() if key not in made["properties"]},
         **made["properties"],

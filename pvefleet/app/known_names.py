@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from pvefleet.core.errors import PvefleetError
+from pvefleet.core.stored_names import kind_name
 from pvefleet.fleet.environment import Environment
 
 
@@ -62,7 +63,7 @@ def remember(environment: Environment, cluster: str, report: Any) -> None:
 
 def learnt(before: KnownNames, report: Any) -> KnownNames:
     """Return what is known after *report*. A list of some guests alone says nothing of what there is besides."""
-    match type(report).__name__:
+    match kind_name(type(report)):
         case "StatusReport" if report.guests:
             return replace(before, guests=_guests(report))
         case "GuestListReport" if len(report.guests) == report.guests_total > 0:

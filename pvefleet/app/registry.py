@@ -7,6 +7,7 @@ from importlib import import_module
 from typing import Any
 
 from pvefleet.core.errors import Refused
+from pvefleet.core.stored_names import kind_name
 
 VIEWS = {
     "StatusReport": "pvefleet.status.view:print_status",
@@ -64,7 +65,7 @@ VIEWS = {
     "RehearsalReport": "pvefleet.runbooks.view:print_rehearsal",
     "DrillReport": "pvefleet.runbooks.drill_view:print_drill",
 }
-"""By the class of the report."""
+"""By the ``kind`` of the report."""
 
 PAGES = {
     "StatusReport": "pvefleet.status.page_view:status_page",
@@ -156,13 +157,13 @@ def procedure_class(name: str) -> type[Any]:
 
 def view_of(report: Any) -> Callable[[Any, Any], None]:
     """Return the function that prints *report* on a console."""
-    view: Callable[[Any, Any], None] = _object(VIEWS[type(report).__name__])
+    view: Callable[[Any, Any], None] = _object(VIEWS[kind_name(type(report))])
     return view
 
 
 def page_of(report: Any) -> Callable[[Any], str] | None:
     """Return the function that makes a page of *report*; None for one that only says why there is nothing to show."""
-    place = PAGES.get(type(report).__name__)
+    place = PAGES.get(kind_name(type(report)))
     return _object(place) if place else None
 
 

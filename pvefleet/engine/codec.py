@@ -13,6 +13,8 @@ from enum import Enum
 from functools import lru_cache
 from typing import Any, TypeVar
 
+from pvefleet.core.stored_names import stored_keys
+
 T = TypeVar("T")
 
 
@@ -21,11 +23,11 @@ class BadJournal(ValueError):
 
 
 def encode(value: Any) -> Any:
-    """Return *value* as what ``json.dumps`` takes: dataclasses by field name, tuples and sorted sets as lists."""
+    """Return *value* as what ``json.dumps`` takes: dataclasses by stored key, tuples and sorted sets as lists."""
     if value is None or isinstance(value, str | bool | int | float):
         return value.value if isinstance(value, Enum) else value
     if is_dataclass(value) and not isinstance(value, type):
-        return {field.name: encode(getattr(value, field.name)) for field in fields(value)}
+        return {key: encode(getattr(value, name)) for key, name in stored_keys(type(value)).items()}
     if isinstance(value, Mapping):
         return {str(key): encode(item) for key, item in value.items()}
     if isinstance(value, frozenset):
@@ -96,20 +98,22 @@ def _record(kind: Any, data: Any, where: str) -> Any:
             raise BadJournal(f"{where} has fields from a newer version of pvefleet: {', '.join(unknown)}")
         if missing := sorted((hints.keys() - data.keys()) & _required(kind)):
             raise BadJournal(f"{where} lacks {', '.join(missing)}")
-    return kind(**{name: _decode(hints[name], value, f"{where}.{name}") for name, value in data.items()})
+    names = stored_keys(kind)
+    return kind(**{names[key]: _decode(hints[key], value, f"{where}.{key}") for key, value in data.items()})
 
 
 @lru_cache(maxsize=64)
 def _hints(kind: Any) -> dict[str, Any]:
-    """Return a dataclass's fields with their types, looked up once: a journal has thousands of lines."""
+    """Return a dataclass's stored keys with their types, looked up once: a journal has thousands of lines."""
     hints = typing.get_type_hints(kind)
-    return {field.name: hints[field.name] for field in fields(kind)}
+    return {key: hints[name] for key, name in stored_keys(kind).items()}
 
 
 @lru_cache(maxsize=64)
 def _required(kind: Any) -> frozenset[str]:
-    """Return the names of a dataclass's fields that have no default."""
-    return frozenset(one.name for one in fields(kind) if one.default is MISSING and one.default_factory is MISSING)
+    """Return the stored keys of a dataclass's fields that have no default."""
+    required = {field.name for field in fields(kind) if field.default is MISSING and field.default_factory is MISSING}
+    return frozenset(key for key, name in stored_keys(kind).items() if name in required)
 
 
 def _want(holds: bool, where: str, wanted: str, data: Any) -> None:

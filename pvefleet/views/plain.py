@@ -8,7 +8,7 @@ from enum import Enum
 from itertools import chain, islice
 from typing import Any
 
-from pvefleet.views.untrusted_text import field_names
+from pvefleet.core.stored_names import kind_name, stored_keys
 
 VERSION = 1
 """Raised when a key changes its meaning or goes away; new keys do not raise it."""
@@ -42,14 +42,14 @@ def _whole(report: Any, otherwise: dict[str, Any]) -> Any:
 
 
 def _head(value: Any) -> dict[str, Any]:
-    return {"kind": type(value).__name__, "version": VERSION}
+    return {"kind": kind_name(type(value)), "version": VERSION}
 
 
 def _one_level(value: Any) -> Any:
     """Return what JSON has no form for as something that it has one for, or that is made of such."""
     kind: Any = type(value)
-    if names := field_names(kind):
-        return {name: getattr(value, name) for name in names}
+    if keys := stored_keys(kind):
+        return {key: getattr(value, name) for key, name in keys.items()}
     if isinstance(value, Enum):
         return value.value
     if isinstance(value, Mapping):

@@ -1,0 +1,68 @@
+"""A field or class that declares its stored name can be renamed without changing documents, journals or schemas."""
+
+import json
+from dataclasses import dataclass, field
+
+import pytest
+from pydantic import TypeAdapter
+
+from pvefleet.core.stored_names import kind_name, stored_as, stored_keys, stored_kind
+from pvefleet.engine.codec import BadJournal, decode, encode
+from pvefleet.views.plain import document
+
+
+@dataclass(frozen=True, slots=True)
+class Guest:
+    outcome: str = field(metadata=stored_as("fate"))
+
+
+@stored_kind("OldReport")
+@dataclass(frozen=True, slots=True)
+class Report:
+    guests: tuple[Guest, ...]
+    notes: tuple[str, ...] = field(default=(), metadata=stored_as("told"))
+    exit_code: int = 0
+
+
+REPORT = Report((Guest("recovered"),), ("note",))
+STORED = {"guests": [{"fate": "recovered"}], "told": ["note"], "exit_code": 0}
+
+
+def test_a_json_document_has_the_stored_keys_and_kind():
+    head = {"kind": "OldReport", "version": 1, "cluster": "", "taken_at": "", "findings": []}
+    assert json.loads("".join(document(REPORT))) == head | STORED
+
+
+def test_a_journal_is_written_and_read_with_the_stored_keys():
+    assert encode(REPORT) == STORED
+    assert decode(Report, STORED) == REPORT
+    assert decode(Report, {"guests": []}) == Report(())
+
+
+@pytest.mark.parametrize(
+    ("data", "message"), [({"outcome": "recovered"}, "newer.*outcome"), ({}, "lacks fate")]
+)
+def test_a_journal_with_the_python_name_or_without_the_key_is_refused(data, message):
+    with pytest.raises(BadJournal, match=message):
+        decode(Guest, data)
+
+
+def test_the_schema_has_the_stored_keys():
+    assert list(TypeAdapter(Report).json_schema(mode="serialization")["properties"]) == list(STORED)
+
+
+def test_a_subclass_has_its_own_kind():
+    class Detailed(Report):
+        pass
+
+    assert kind_name(Detailed) == "Detailed"
+
+
+def test_two_fields_cannot_share_a_key():
+    @dataclass
+    class Ambiguous:
+        fate: str
+        outcome: str = field(metadata=stored_as("fate"))
+
+    with pytest.raises(TypeError, match="same key"):
+        stored_keys(Ambiguous)
