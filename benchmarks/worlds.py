@@ -10,9 +10,9 @@ from pathlib import Path
 from pvefleet.core.node import Outcome
 from pvefleet.facts import recording
 from pvefleet.facts.section import Section
-from pvefleet.status import log_recording
-from pvefleet.status.logs import LogAnswer, LogLook
-from pvefleet.status.logs_command import query
+from pvefleet.logs import log_recording
+from pvefleet.logs.command import query
+from pvefleet.logs.journals import LogAnswer, LogLook
 from tests.support.drain_stage import DrainWorld, with_storages
 from tests.support.guest_world import GuestWorld
 from tests.support.ha_world import HaWorld

@@ -24,6 +24,7 @@ from pydantic import TypeAdapter
 from docs.commands import commands
 from pvefleet.agent.report import AgentReport
 from pvefleet.app.completion_scripts import CompletionReport
+from pvefleet.backup.report import BackupReport
 from pvefleet.certificates.report import AcmeReport, CertificatesReport
 from pvefleet.cluster.ha_status import HaGroupsReport, HaReport, HaRulesReport
 from pvefleet.cluster.preflight import PreflightReport
@@ -42,7 +43,9 @@ from pvefleet.core.program import NAME, PROGRAM
 from pvefleet.core.stored_names import kind_name
 from pvefleet.corosync.report import CorosyncReport
 from pvefleet.corosync.totem_keys import INTERFACE_KEYS, KEYS
+from pvefleet.discovery.report import DiscoveryReport
 from pvefleet.evidence.power import PowerReport
+from pvefleet.execution.report import ExecReport
 from pvefleet.facts.cluster import assemble
 from pvefleet.facts.recording import load
 from pvefleet.facts.section import Section
@@ -50,21 +53,18 @@ from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.guests.report import GuestListReport
 from pvefleet.ha.recover_report import RecoverReport
 from pvefleet.ha.what_if_report import WhatIfReport
+from pvefleet.help.emergency_and_explain import EmergencyReport, ExplainReport
 from pvefleet.joining.qdevice_checks import QdeviceReport
+from pvefleet.logs.report import LogsReport
+from pvefleet.prepare.report import PrepareReport
 from pvefleet.runbooks.drill_report import DrillReport
 from pvefleet.runbooks.report import LintReport, PaperReport, RehearsalReport, RunbookListReport, RunbookReport
 from pvefleet.snapshots.report import OrphansReport, SnapshotConfigReport, SnapshotListReport
-from pvefleet.status.backup_report import BackupReport
 from pvefleet.status.check_report import CheckReport
 from pvefleet.status.checks import status_report
 from pvefleet.status.clusters_report import ClustersReport
 from pvefleet.status.compare import CompareReport
-from pvefleet.status.discovery_report import DiscoveryReport
-from pvefleet.status.execution_report import ExecReport
-from pvefleet.status.help import EmergencyReport, ExplainReport
-from pvefleet.status.logs_report import LogsReport
-from pvefleet.status.prepare_report import PrepareReport
-from pvefleet.status.trust_report import TrustReport
+from pvefleet.trust.report import TrustReport
 from pvefleet.views.plain import VERSION
 from pvefleet.views.translation import LOCALE
 from pvefleet.wizards.cluster_report import WizardReport

@@ -28,7 +28,7 @@ collect_rarely()
 @fleet(targets=Targets.NONE, local=True)
 def emergency(_):
     """List the commands for an emergency."""
-    from pvefleet.status.help import EmergencyReport
+    from pvefleet.help.emergency_and_explain import EmergencyReport
 
     return EmergencyReport()
 
@@ -43,7 +43,7 @@ def explain(_, code):
       pvefleet explain NOD-E-0001
       pvefleet explain QUO
     """
-    from pvefleet.status.help import explained
+    from pvefleet.help.emergency_and_explain import explained
 
     return explained(code)
 
@@ -78,7 +78,7 @@ def parse(_, parser):
       pvefleet parse guest_conf </etc/pve/qemu-server/100.conf
       corosync-quorumtool -s | pvefleet parse corosync_quorumtool
     """
-    from pvefleet.status.parse_command import parsed
+    from pvefleet.execution.parse_command import parsed
 
     return parsed(parser)
 

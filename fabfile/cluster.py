@@ -27,7 +27,7 @@ def discover(c, address, user="", identity="", gateway="", fingerprint="", plan=
 
       pvefleet cluster.discover 10.0.1.11
     """
-    from pvefleet.status.discovery_command import discover as find
+    from pvefleet.discovery.command import discover as find
 
     login = {"user": user, "identity": identity, "gateway": gateway, "fingerprint": fingerprint}
     return find(c.fleet, address, **login, plan=plan, yes=yes, as_json=c.as_json)
@@ -172,7 +172,7 @@ def logs(c, unit="", since="", grep="", lines="", follow=False):
       pvefleet cluster.logs --since 15m --grep "link|quorum"
       pvefleet cluster.logs pve02 --unit corosync --follow
     """
-    from pvefleet.status import logs_command as journals
+    from pvefleet.logs import command as journals
 
     asked = journals.query(unit=unit, since=since, grep=grep, lines=lines)
     return journals.follow(c.fleet, asked) if follow else journals.look(c.fleet, asked)
@@ -193,7 +193,7 @@ def exec_(c, command="", timeout=""):
 
       pvefleet cluster.exec pve01 pve02 -- uptime -p
     """
-    from pvefleet.status.execute_command import execute
+    from pvefleet.execution.exec_command import execute
 
     return execute(c.fleet, command, timeout)
 
@@ -268,7 +268,7 @@ def expected(c, off, votes="", restore=False, hold=False):
       pvefleet cluster.expected 1 --off pve02=unplugged --off pve03=burnt --plan
       pvefleet cluster.expected --restore
     """
-    from pvefleet.app.expected_votes import expected as meant
+    from pvefleet.expected_votes.command import expected as meant
 
     return meant(c.fleet, votes, off=tuple(off), restore=restore, hold=hold)
 
@@ -460,7 +460,7 @@ def trust(c, gateway="", qnetd="", fingerprint="", yes=False):
         from pvefleet.joining.trust_qnetd_command import trust_qnetd
 
         return trust_qnetd(c.fleet, qnetd, fingerprint=fingerprint, yes=yes)
-    from pvefleet.status.trust_command import trust as trust_nodes
+    from pvefleet.trust.command import trust as trust_nodes
 
     return trust_nodes(c.fleet, gateway=gateway, fingerprint=fingerprint, yes=yes)
 
@@ -837,7 +837,7 @@ def backup(c, to="", with_secrets=False):
       pvefleet cluster.backup
       pvefleet cluster.backup --to ~/pve-backups --with-secrets
     """
-    from pvefleet.status.backup_command import backup as keep
+    from pvefleet.backup.command import backup as keep
 
     return keep(c.fleet, to=to, with_secrets=with_secrets)
 

@@ -85,7 +85,7 @@ def migrate(c, to="", guests=""):
       pvefleet guest.migrate @node-pve01,@running pve02 --plan
     """
     from pvefleet.failover.command import travel
-    from pvefleet.failover.migrate import Migrate
+    from pvefleet.migration.migrate import Migrate
 
     return travel(c.fleet, Migrate, to=to, guests=guests)
 
@@ -104,7 +104,7 @@ def switchover(c, to="", guests=""):
       pvefleet guest.switchover @node-pve02 pve03
     """
     from pvefleet.failover.command import travel
-    from pvefleet.failover.migrate import Switchover
+    from pvefleet.migration.migrate import Switchover
 
     return travel(c.fleet, Switchover, to=to, guests=guests)
 
@@ -125,7 +125,7 @@ def failback(c, to="", guests="@all"):
       pvefleet guest.failback pve02 --accept FOV-W-0020:100='data not needed'
     """
     from pvefleet.failover.command import travel
-    from pvefleet.failover.migrate import Failback
+    from pvefleet.migration.migrate import Failback
 
     return travel(c.fleet, Failback, to=to, guests=guests)
 

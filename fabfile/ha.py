@@ -179,7 +179,7 @@ def arm(c, off):
       pvefleet ha.arm
       pvefleet ha.arm --off pve03='power cables unplugged'
     """
-    from pvefleet.app.expected_votes import stated_off
+    from pvefleet.expected_votes.command import stated_off
     from pvefleet.ha.disarm import ArmHa
 
     return ArmHa(stated_off(c.fleet, off))
@@ -218,8 +218,8 @@ def migrate(c, guest, to):
 
       pvefleet ha.migrate 100 pve03
     """
-    from pvefleet.drain.move_command import target
-    from pvefleet.drain.move_guest import MigrateGuest
+    from pvefleet.migration.ha_migrate import MigrateGuest
+    from pvefleet.migration.ha_migrate_command import target
 
     return MigrateGuest(guest, target(c.fleet, to))
 
@@ -235,8 +235,8 @@ def relocate(c, guest, to):
 
       pvefleet ha.relocate 100 pve03
     """
-    from pvefleet.drain.move_command import target
-    from pvefleet.drain.move_guest import RelocateGuest
+    from pvefleet.migration.ha_migrate import RelocateGuest
+    from pvefleet.migration.ha_migrate_command import target
 
     return RelocateGuest(guest, target(c.fleet, to))
 

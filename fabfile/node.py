@@ -24,7 +24,7 @@ def prepare(c, key="", plan=False, yes=False):
 
       pvefleet node.prepare pve01 pve02 --plan
     """
-    from pvefleet.status.prepare_command import prepare as prepare_nodes
+    from pvefleet.prepare.command import prepare as prepare_nodes
 
     return prepare_nodes(c.fleet, key_file=key, plan=plan, yes=yes)
 
@@ -136,7 +136,7 @@ def power(c, action, accept, confirm="", plan=False):
       pvefleet node.power pve02 off --plan
       pvefleet node.power pve02 on
     """
-    from pvefleet.app.power_on import power as of_node
+    from pvefleet.power.power_on_command import power as of_node
 
     return of_node(c.fleet, action, confirm=confirm, plan=plan, accept=accept)
 
@@ -153,7 +153,7 @@ def ssh(c, node):
       pvefleet node.ssh pve02
       pvefleet node.ssh pve02 -- uptime -p
     """
-    from pvefleet.app.shell import open_shell
+    from pvefleet.execution.ssh_command import open_shell
 
     return open_shell(c.fleet, node)
 

@@ -22,8 +22,8 @@ from pvefleet.core.remote_files import script
 from pvefleet.facts.black_box import KEY_MARK
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.places import typed_path
-from pvefleet.status import prepare_node
-from pvefleet.status.prepare_report import PrepareState
+from pvefleet.prepare import local_key
+from pvefleet.prepare.report import PrepareState
 from pvefleet.views.present import present_plan
 
 _SECONDS = 30.0
@@ -86,7 +86,7 @@ def _to_install(name: str, found: Found) -> AgentRow:
         why = f"root has no SSH key. Run on {name}: pvecm updatecerts"
     else:
         instead = f" (replacing version {found['version']})" if "version" in found else ""
-        keys = f"the root SSH keys of the cluster nodes in {prepare_node.KEYS_DIR}"
+        keys = f"the root SSH keys of the cluster nodes in {local_key.KEYS_DIR}"
         note = f"install {installation.PROGRAM}{instead}, the black box timer, and {keys}"
         return AgentRow(name, AgentState.WOULD, note)
     return AgentRow(name, AgentState.REFUSED, why)
@@ -135,8 +135,8 @@ def _install(fleet: Fleet, program: bytes, keys: Mapping[str, str], found: Mappi
 
 def _read_keys_locally(node: Node, key: str, login_again: Callable[[], Node]) -> str:
     """Do what ``node.prepare`` does; return why that has failed, or nothing."""
-    files = prepare_node.look(node, user="root", key=key)
-    row = prepare_node.prepare(node, files, user="root", key=key, login_again=login_again)
+    files = local_key.look(node, user="root", key=key)
+    row = local_key.prepare(node, files, user="root", key=key, login_again=login_again)
     return "" if row.state in (PrepareState.PREPARED, PrepareState.ALREADY) else row.note
 
 

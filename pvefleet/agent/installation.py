@@ -6,7 +6,7 @@ import shlex
 
 from pvefleet.engine.guard import BASE
 from pvefleet.facts.black_box import FOLDER, KEY_MARK, UNIT
-from pvefleet.status.prepare_node import DROP_IN, KEYS_DIR
+from pvefleet.prepare.local_key import DROP_IN, KEYS_DIR
 
 PROGRAM = "/usr/local/sbin/pvefleet"
 _KEYS = f"{KEYS_DIR}/authorized_keys.root"

@@ -268,7 +268,7 @@ def _either(words: Sequence[str]) -> str:
 
 def _change(context: Any, procedure: Any, options: dict[str, Any], task: FleetTask) -> Any:
     from pvefleet.app.change import ChangeOptions, change
-    from pvefleet.app.keep_expected_votes import KeptVotes, keep
+    from pvefleet.expected_votes.hold_command import KeptVotes, keep
 
     wanted = ChangeOptions(
         plan=bool(options["plan"]),

@@ -9,9 +9,9 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, lost, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover import takeover
-from pvefleet.failover.destination import MigrationMode, destination
 from pvefleet.guests.guest_inventory import CONSOLES, guest_inventory
 from pvefleet.ha.ha_rows import active_on, node_rows
+from pvefleet.migration.destination import MigrationMode, destination
 
 _MOST_NAMED = 5
 

@@ -19,7 +19,7 @@ from pvefleet.drain.guest_verdicts import Wish, guest_verdicts
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from pvefleet.failover.migrate import row_of
+from pvefleet.migration.migrate import row_of
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,9 +24,6 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.checks import sid, storages_of
 from pvefleet.failover.decision import NotMoved
-from pvefleet.failover.destination import Destination, Migration, MigrationMode, destination
-from pvefleet.failover.migrate import row_of
-from pvefleet.failover.migration_plan import heaviest_first, open_doubts, settle
 from pvefleet.failover.takeover import speaking, takers
 from pvefleet.findings.failover import MIGRATION_NOT_PLANNED
 from pvefleet.guests.fit import Doubt, Fit, doubt_findings
@@ -36,6 +33,9 @@ from pvefleet.guests.replication_cover import first_volume, is_shared, words_of
 from pvefleet.ha.estimate import BASIC, STATIC, estimate, size_of
 from pvefleet.ha.forecast import Fate, Outcome
 from pvefleet.ha.guest_steps import STARTED, STOPPED, HaSettings, settings_of
+from pvefleet.migration.destination import Destination, Migration, MigrationMode, destination
+from pvefleet.migration.migrate import row_of
+from pvefleet.migration.plan import heaviest_first, open_doubts, settle
 
 SHUT_DOWN, OFF = "shut down", "off, stays"
 _BY_LOAD = "HA may choose another node, depending on the current load"

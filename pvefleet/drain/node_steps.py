@@ -15,13 +15,14 @@ from pvefleet.drain.stop_steps import stop_steps
 from pvefleet.engine.procedure import Command, Lane, Step, Use
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from pvefleet.failover import migrate, takeover
-from pvefleet.failover.destination import Migration
-from pvefleet.failover.migrate import Migrate
+from pvefleet.failover import takeover
 from pvefleet.guests import guest_state
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.ha.ha_orders import takes_orders
+from pvefleet.migration import migrate
+from pvefleet.migration.destination import Migration
+from pvefleet.migration.migrate import Migrate
 from pvefleet.replication.replication_steps import COPY_READS
 
 HA_READS = frozenset({Section.HA})

@@ -8,7 +8,6 @@ from dataclasses import replace
 
 from pvefleet.app.change import ChangeOptions, change, site_of
 from pvefleet.app.consent import consent, read_accepts
-from pvefleet.app.power_on import power
 from pvefleet.app.runs import resume_run
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.core.errors import PvefleetError, Refused, UsageError
@@ -24,6 +23,7 @@ from pvefleet.engine.journal import state
 from pvefleet.findings.quorum import EXPECTED_VOTES_SET_BY_HAND
 from pvefleet.findings.site import SITE_NODE_SILENT
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.power.power_on_command import power
 from pvefleet.views.present import present_aside
 
 Recorded = tuple[KnownRun, Premise]

@@ -24,11 +24,8 @@ from pvefleet.drain.guest_verdicts import StoppedGuest
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from pvefleet.failover import migrate, takeover
+from pvefleet.failover import takeover
 from pvefleet.failover.checks import sid
-from pvefleet.failover.destination import Migration, MigrationMode
-from pvefleet.failover.migrate import Migrate, row_of
-from pvefleet.failover.migration_plan import MigrationPlan, migration_plan
 from pvefleet.findings.drain import HA_TAKES_NO_ORDERS
 from pvefleet.guests.downtime import impact_line, migration_impact
 from pvefleet.guests.fit import doubt_findings
@@ -38,6 +35,10 @@ from pvefleet.ha import guest_steps
 from pvefleet.ha.estimate import estimate
 from pvefleet.ha.ha_orders import takes_orders
 from pvefleet.ha.move_order import MIGRATE, MoveOrder
+from pvefleet.migration import migrate
+from pvefleet.migration.destination import Migration, MigrationMode
+from pvefleet.migration.migrate import Migrate, row_of
+from pvefleet.migration.plan import MigrationPlan, migration_plan
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,8 +15,8 @@ from pvefleet.fleet.fleet import Fleet
 _MINUTE, _DAY = 60.0, 86400.0
 
 if TYPE_CHECKING:
-    from pvefleet.failover.migrate import Failback, Migrate, Switchover
     from pvefleet.failover.salvage import Salvage
+    from pvefleet.migration.migrate import Failback, Migrate, Switchover
 
 T = TypeVar("T", "Migrate", "Switchover", "Failback")
 
@@ -35,7 +35,7 @@ def failover(
     monitor = LivenessMonitor(fleet, (lost,))
     monitor.begin([entry for entry in fleet.entries if entry.name == lost])
 
-    from pvefleet.app.expected_votes import stated_off
+    from pvefleet.expected_votes.command import stated_off
     from pvefleet.failover.checks import Start, Wish
     from pvefleet.failover.procedure import Failover
     from pvefleet.guests.selector import parse

@@ -7,7 +7,6 @@ from dataclasses import replace
 from pathlib import Path
 
 from pvefleet.app.change import Informed
-from pvefleet.app.expected_votes import stated_off
 from pvefleet.app.looking import begin
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.standing_checks import cluster_conf, silent, without_newcomers
@@ -16,6 +15,7 @@ from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.node import LOCALLY
 from pvefleet.core.node_name import hint_at
 from pvefleet.core.program import PROGRAM
+from pvefleet.expected_votes.command import stated_off
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.joining.candidates import candidates, with_own_address

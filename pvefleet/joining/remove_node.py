@@ -32,13 +32,13 @@ from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.evidence.checks import sentence
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from pvefleet.failover.migrate import row_of
 from pvefleet.findings.removal import LEAVING_NODE_HAS_GUESTS
 from pvefleet.guests import guest_state, last_copy
 from pvefleet.joining import removal_findings
 from pvefleet.joining.delnode import Leaving, delnode_step
 from pvefleet.joining.leaving_guests import EVERYBODY, Jobs, emptying, end_maintenance, jobs_back
 from pvefleet.joining.restore_qdevice import able, drop_qdevice_step, restore_qdevice_step
+from pvefleet.migration.migrate import row_of
 from pvefleet.replication.replication_steps import COPY_READS
 
 _SHUTDOWN = 300.0

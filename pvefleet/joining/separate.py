@@ -16,7 +16,7 @@ from pvefleet.facts import black_box
 from pvefleet.facts.detached import UNIT
 from pvefleet.joining import checks as joining
 from pvefleet.joining.separation import GONE, TASK
-from pvefleet.status.prepare_node import KEYS_DIR
+from pvefleet.prepare.local_key import KEYS_DIR
 
 SECONDS = 180.0
 """So long it may take: stopping services took up to 22 s, and an HA agent may take its time."""

@@ -12,8 +12,8 @@ from pvefleet.core.node import Node
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.joining.join_commands import know_host
 from pvefleet.joining.qnetd import ip_address
-from pvefleet.status.trust_command import judge
-from pvefleet.status.trust_report import TrustReport, TrustRow, TrustState
+from pvefleet.trust.command import judge
+from pvefleet.trust.report import TrustReport, TrustRow, TrustState
 
 if TYPE_CHECKING:
     from pvefleet.fleet.ssh.known_hosts import HostKey

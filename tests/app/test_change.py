@@ -12,7 +12,7 @@ from pvefleet.app.change import ChangeOptions, change
 from pvefleet.cluster.run import PlanReport
 from pvefleet.core.errors import Refused
 from pvefleet.corosync.restart_corosync import RestartCorosync
-from pvefleet.evidence.expected_votes import RestoreExpected
+from pvefleet.expected_votes.procedure import RestoreExpected
 from pvefleet.fleet.fleet import Fleet
 from tests.support.stage import Stage, restarts
 from tests.support.staged_fleet import fleet_on

@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from pvefleet.app import keep_expected_votes as module
 from pvefleet.app.change import ChangeOptions
-from pvefleet.app.keep_expected_votes import KeptVotes, keep
 from pvefleet.core.errors import ExitCode, Refused
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
-from pvefleet.evidence.expected_votes import Expected
+from pvefleet.expected_votes import hold_command as module
+from pvefleet.expected_votes.hold_command import KeptVotes, keep
+from pvefleet.expected_votes.procedure import Expected
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.fleet.environment import Environment

@@ -15,10 +15,10 @@ from pvefleet.app.context import FleetContext
 from pvefleet.app.on_node import without_nodes
 from pvefleet.app.task import run
 from pvefleet.core.errors import ExitCode
+from pvefleet.execution.report import ExecReport
 from pvefleet.facts import recording
 from pvefleet.facts.section import Section
 from pvefleet.fleet.environment import current
-from pvefleet.status.execution_report import ExecReport
 from pvefleet.views.output import Output
 from tests.support.replication_world import ReplicationWorld
 from tests.support.waiting import HANGS

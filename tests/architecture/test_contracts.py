@@ -31,7 +31,8 @@ ROOMS = (
         "guests",
     ),
     *("replication", "snapshots", "corosync", "failover", "drain", "certificates", "status", "joining"),
-    *("agent", "wizards", "runbooks"),
+    *("agent", "wizards", "runbooks", "discovery", "backup", "execution", "help", "logs", "prepare", "trust"),
+    *("migration", "expected_votes", "power"),
 )
 PACKAGES = ("fabfile", "lab", "parsers", "pvefleet", *(f"pvefleet.{room}" for room in ROOMS))
 
@@ -64,11 +65,14 @@ FORBIDDEN = [
     ("pvefleet.replication", "pvefleet.snapshots"),
     ("pvefleet.snapshots", "pvefleet.corosync"),
     ("pvefleet.corosync", "pvefleet.failover"),
-    ("pvefleet.failover", "pvefleet.drain"),
+    ("pvefleet.failover", "pvefleet.migration"),
+    ("pvefleet.migration", "pvefleet.drain"),
     ("pvefleet.drain", "pvefleet.certificates"),
     ("pvefleet.failover", "pvefleet.fleet.ssh"),
     ("pvefleet.certificates", "pvefleet.status"),
-    ("pvefleet.status", "pvefleet.joining"),
+    ("pvefleet.logs", "pvefleet.backup"),
+    ("pvefleet.status", "pvefleet.discovery"),
+    ("pvefleet.discovery", "pvefleet.joining"),
     ("pvefleet.joining", "pvefleet.agent"),
     ("pvefleet.agent", "pvefleet.wizards"),
     ("pvefleet.wizards", "pvefleet.runbooks"),

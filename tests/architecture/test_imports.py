@@ -20,7 +20,7 @@ OURS = ("fabfile", "parsers", "pvefleet", "lab", "tasks")
 LIBRARIES = {
     "benchmarks": ("tasks",),
     "docs": ("tasks",),
-    "cryptography": ("pvefleet.status.encryption",),
+    "cryptography": ("pvefleet.backup.encryption",),
     "fabric": ("pvefleet.fleet.ssh", "pvefleet.app.ssh_program"),
     "invoke": ("pvefleet.fleet.ssh", "pvefleet.app", "pvefleet.__main__", "fabfile.__init__", "lab.cli", "tasks"),
     "jc": ("parsers.jcbridge",),
@@ -49,6 +49,9 @@ ONLY_IN_BODIES = {
     "fabfile": ("pvefleet",),
     "pvefleet.fleet.ssh": (
         "pvefleet.app",
+        "pvefleet.discovery",
+        "pvefleet.execution",
+        "pvefleet.trust",
         "pvefleet.joining",
         "pvefleet.status",
         "pvefleet.runbooks",
@@ -103,7 +106,8 @@ PURE = (
     *("pvefleet.cluster", "pvefleet.findings", "pvefleet.ha", "pvefleet.guests", "pvefleet.replication"),
     *("pvefleet.snapshots", "pvefleet.corosync", "pvefleet.failover", "pvefleet.certificates", "pvefleet.status"),
     *("pvefleet.joining", "pvefleet.evidence", "pvefleet.wizards", "pvefleet.drain", "pvefleet.agent"),
-    "pvefleet.runbooks",
+    *("pvefleet.runbooks", "pvefleet.backup", "pvefleet.discovery", "pvefleet.execution", "pvefleet.expected_votes"),
+    *("pvefleet.help", "pvefleet.logs", "pvefleet.migration", "pvefleet.power", "pvefleet.prepare", "pvefleet.trust"),
 )
 """They judge, and touch nothing of the world: neither files nor clocks, processes or the terminal."""
 TOUCHING = ("command", VIEW, "program")
@@ -112,7 +116,7 @@ NAMED = frozenset(
     {
         *("pvefleet.evidence.bmc", "pvefleet.evidence.liveness_monitor", "pvefleet.evidence.watch"),
         *("pvefleet.agent.black_box_on_node", "pvefleet.agent.single_file"),
-        *("pvefleet.status.encryption", "pvefleet.status.log_recording"),
+        *("pvefleet.backup.encryption", "pvefleet.logs.log_recording"),
     }
 )
 """And those that are called otherwise."""

@@ -51,7 +51,10 @@ def test_a_pveproxy_that_goes_on_with_the_old_one_stops_the_rest(tmp_path: Path)
     report = start(stage.process("one"))
 
     assert report.state is RunState.STUCK
-    assert [(one.phase, "still serves a different certificate" in one.why) for one in report.steps][1] == ("stuck", True)
+    assert [(one.phase, "still serves a different certificate" in one.why) for one in report.steps][1] == (
+        "stuck",
+        True,
+    )
     assert marks(stage)["pve03"] == before["pve03"]
 
 
@@ -80,7 +83,10 @@ def test_a_new_authority_signs_for_everybody(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("spoil", "why"),
     [
-        ({"certificates": (0, shown(NODE) + shown(AUTHORITY, ends="Nov 30 00:00:00 2026 GMT"), "")}, "cannot sign certificates"),
+        (
+            {"certificates": (0, shown(NODE) + shown(AUTHORITY, ends="Nov 30 00:00:00 2026 GMT"), "")},
+            "cannot sign certificates",
+        ),
         ({"pmxcfs": (0, "lr-xr-xr-x\n", "")}, "read-only"),
         ({"certificates": (1, "", "unable to load certificate")}, "could not be read"),
     ],

@@ -347,7 +347,10 @@ def test_what_the_writing_script_refuses_by_itself_ends_at_once_and_can_be_taken
     assert report.state is RunState.STOPPED
     assert report.exit_code == 20
     write = next(step for step in report.steps if step.id == "write/4")
-    assert (write.phase, write.why.split(": ")[-1]) == ("refused", f"{stage.record} has changed since the plan was made")
+    assert (write.phase, write.why.split(": ")[-1]) == (
+        "refused",
+        f"{stage.record} has changed since the plan was made",
+    )
     assert token(stage) is None
 
     stage.record.write_text(before)

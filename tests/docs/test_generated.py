@@ -16,11 +16,11 @@ import pytest
 from pvefleet.app.registry import VIEWS
 from pvefleet.cluster.run import PlanReport, RunNoteReport, RunState, ShownRun
 from pvefleet.core.errors import ExitCode
+from pvefleet.execution.report import ExecReport
 from pvefleet.findings.catalogue import CATALOGUE
+from pvefleet.help.emergency_and_explain import EmergencyReport
+from pvefleet.logs.report import LogsReport
 from pvefleet.status.checks import links_report, nodes_report, status_report
-from pvefleet.status.execution_report import ExecReport
-from pvefleet.status.help import EmergencyReport
-from pvefleet.status.logs_report import LogsReport
 from tests.support.presented import present
 from tests.support.world import World
 

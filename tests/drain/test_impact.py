@@ -9,11 +9,11 @@ import pytest
 
 from pvefleet.drain.command import undrained
 from pvefleet.drain.drain_node import Drain
-from pvefleet.drain.move_guest import MigrateGuest, RelocateGuest
 from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.drain.shutdown_node import Shutdown
 from pvefleet.engine import copies
-from pvefleet.failover.migrate import Failback, Migrate
+from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
+from pvefleet.migration.migrate import Failback, Migrate
 from tests.drain.test_drain import plan, run
 from tests.support.drain_stage import CONF, DrainStage, cluster
 from tests.support.fixes import objection

@@ -10,11 +10,11 @@ import pytest
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.cluster.verdict import Verdict
 from pvefleet.core.errors import UsageError
-from pvefleet.drain.move_guest import MigrateGuest, RelocateGuest
 from pvefleet.engine import copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.facts.section import Section
 from pvefleet.ha import ha_orders
+from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
 from tests.support import branches
 from tests.support.drain_stage import CONF, DrainWorld, with_storages
 from tests.support.ha_world import HaWorld

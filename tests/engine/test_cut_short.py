@@ -13,10 +13,10 @@ from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.corosync.refresh_node import RefreshNode
 from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.corosync.test_link import TestLink as LinkTest
-from pvefleet.drain.move_guest import MigrateGuest
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Procedure
-from pvefleet.evidence.expected_votes import Expected
+from pvefleet.expected_votes.procedure import Expected
+from pvefleet.migration.ha_migrate import MigrateGuest
 from pvefleet.snapshots.delete_snapshots import PruneSnapshots
 from pvefleet.snapshots.retention import Keep
 from pvefleet.snapshots.rollback_guest import RollbackGuest

@@ -16,7 +16,7 @@ from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.corosync.test_link import TestLink as LinkTest
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Lane, Step
-from pvefleet.evidence.expected_votes import RestoreExpected
+from pvefleet.expected_votes.procedure import RestoreExpected
 from tests.corosync import test_change_links as linking
 from tests.corosync import test_set_totem as setting
 from tests.corosync import test_test_link as testing

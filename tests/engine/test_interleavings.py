@@ -25,9 +25,9 @@ from pvefleet.core.errors import Refused, Superseded
 from pvefleet.engine import copies, planning, runs
 from pvefleet.engine.journal import last_epoch
 from pvefleet.failover.checks import Wish
-from pvefleet.failover.migrate import Failback
 from pvefleet.failover.procedure import Failover
 from pvefleet.failover.salvage import Salvage
+from pvefleet.migration.migrate import Failback
 from tests.support.living_stage import LivingStage, living
 from tests.support.stage import Killed, Process
 from tests.support.swept import SWEPT, moments

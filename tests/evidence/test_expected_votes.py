@@ -13,7 +13,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import Level, Proof
 from pvefleet.engine import copies, planning, runs
 from pvefleet.engine.procedure import Lane
-from pvefleet.evidence.expected_votes import Expected, Premise, RestoreExpected
+from pvefleet.expected_votes.procedure import Expected, Premise, RestoreExpected
 from pvefleet.findings.catalogue import kind_of
 from tests.support.gates import name_of
 from tests.support.kill_points import KillPoints

@@ -18,11 +18,11 @@ import pytest
 
 import parsers
 from pvefleet.core.errors import NotUnderstood, UsageError
+from pvefleet.execution.parse_command import parsed
 from pvefleet.facts import offline, recording
 from pvefleet.facts.section import Section
-from pvefleet.status import log_recording
-from pvefleet.status.logs import Query
-from pvefleet.status.parse_command import parsed
+from pvefleet.logs import log_recording
+from pvefleet.logs.journals import Query
 from tests.support.guest_world import GuestWorld
 
 NESTED = "[" * 200_000

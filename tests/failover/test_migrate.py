@@ -11,9 +11,9 @@ import pytest
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.failover.migrate import Failback, Migrate, Switchover
 from pvefleet.failover.salvage import Salvage
 from pvefleet.findings.failover import WRITES_NOBODY_ELSE_HAS
+from pvefleet.migration.migrate import Failback, Migrate, Switchover
 from tests.support import takeover
 from tests.support.failover_stage import FailoverStage, returned
 from tests.support.kill_points import KillPoints

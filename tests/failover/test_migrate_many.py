@@ -10,7 +10,7 @@ import pytest
 
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.engine import planning, runs
-from pvefleet.failover.migrate import Migrate
+from pvefleet.migration.migrate import Migrate
 from tests.support.drain_stage import CONF, DrainStage, does, inhabited
 from tests.support.stage import Stage
 

@@ -10,8 +10,8 @@ import pytest
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.core.errors import NotNow
 from pvefleet.engine import planning, runs
-from pvefleet.failover.migrate import Failback, Migrate, Switchover
 from pvefleet.failover.salvage import Salvage
+from pvefleet.migration.migrate import Failback, Migrate, Switchover
 from pvefleet.replication.replication_delete import DeleteJob
 from tests.support import takeover
 from tests.support.failover_stage import FailoverStage, does

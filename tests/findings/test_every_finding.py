@@ -14,7 +14,6 @@ import pytest
 from pvefleet.certificates.acme_checks import acme_report
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.finding import Finding
-from pvefleet.drain.move_guest import MigrateGuest
 from pvefleet.drain.reboot_nodes import Reboot, UpdateAndReboot
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.drain.shutdown_node import Shutdown
@@ -26,6 +25,7 @@ from pvefleet.guests.guest_list import guest_list
 from pvefleet.guests.selector import parse
 from pvefleet.ha.checks import ha_report
 from pvefleet.ha.what_if import Supposition, what_if
+from pvefleet.migration.ha_migrate import MigrateGuest
 from pvefleet.replication.checks import replication_report
 from pvefleet.snapshots.checks import snapshot_list
 from pvefleet.snapshots.orphans import orphans

@@ -10,11 +10,11 @@ import pytest
 
 from pvefleet.app.on_node import without_nodes
 from pvefleet.core.errors import PvefleetError
+from pvefleet.discovery.command import discover
+from pvefleet.discovery.report import DiscoveryReport, DiscoveryState, Listed
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.inventory import load
 from pvefleet.fleet.ssh.hostkeys import HostKey
-from pvefleet.status.discovery_command import discover
-from pvefleet.status.discovery_report import DiscoveryReport, DiscoveryState, Listed
 from tests.fleet.conftest import HOST_KEYS, Site
 from tests.fleet.discovered_cluster import Cluster
 from tests.fleet.test_ssh_reach import closed_port

@@ -17,7 +17,7 @@ from pvefleet.core.inventory import Inventory
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.places import hosts_toml, project_root
 from pvefleet.fleet.ssh.hostkeys import HostKey
-from pvefleet.status.trust_command import judge
+from pvefleet.trust.command import judge
 
 NOBODY = 65534
 

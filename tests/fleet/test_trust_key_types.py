@@ -11,8 +11,8 @@ from pvefleet.app.on_node import without_nodes
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.inventory import ClusterEntry, Inventory, Policy
 from pvefleet.fleet.environment import Environment
-from pvefleet.status.trust_command import trust
-from pvefleet.status.trust_report import TrustReport, TrustState
+from pvefleet.trust.command import trust
+from pvefleet.trust.report import TrustReport, TrustState
 from tests.fleet.conftest import Site
 from tests.fleet.ssh_server import SshServer
 

@@ -14,17 +14,17 @@ import pytest
 from pvefleet.cluster.report import ClusterReport
 from pvefleet.cluster.run import PlanReport
 from pvefleet.drain.drain_node import Drain
-from pvefleet.drain.move_guest import MigrateGuest
 from pvefleet.engine import planning
 from pvefleet.facts.cluster import assemble
 from pvefleet.facts.section import Section
 from pvefleet.failover.checks import Start, Wish, decide
-from pvefleet.failover.migrate import Migrate
 from pvefleet.ha import rules_command
 from pvefleet.ha.forecast import Fate
 from pvefleet.ha.manage_groups import AddGroup
 from pvefleet.ha.manage_rules import AddRule
 from pvefleet.ha.what_if import Supposition, what_if
+from pvefleet.migration.ha_migrate import MigrateGuest
+from pvefleet.migration.migrate import Migrate
 from pvefleet.runbooks import drill
 from pvefleet.runbooks.drill_report import Way
 from tests.support.drain_stage import DrainWorld, with_storages

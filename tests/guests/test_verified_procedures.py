@@ -10,12 +10,12 @@ import pytest
 
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.core.errors import ExitCode
-from pvefleet.drain.move_guest import MigrateGuest, RelocateGuest
 from pvefleet.engine import copies, planning, runs
 from pvefleet.failover.checks import Wish
-from pvefleet.failover.migrate import Failback, Migrate, Switchover
 from pvefleet.failover.procedure import Failover
 from pvefleet.ha.recover_guest import RecoverGuest
+from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
+from pvefleet.migration.migrate import Failback, Migrate, Switchover
 from pvefleet.snapshots.rollback_guest import RollbackGuest
 from tests.drain.test_move_guest import staged as managed
 from tests.ha.test_recover import given_up

@@ -302,7 +302,11 @@ OWN = "dir: local\n\tpath /var/lib/vz\n\tcontent iso,vztmpl\n\nzfspool: data\n\t
         ("iso,vztmpl", "vztmpl,iso", []),
         ("pool tank/data", "nodes pve09\n\tpool tank/data\n\tshared 0", []),
         ("zfspool: data", "zfspool: fast", ["storage data (zfspool)"]),
-        ("zfspool: data\n\tpool", "dir: data\n\tpath", ["storage data (zfspool): the cluster defines this storage with type dir"]),
+        (
+            "zfspool: data\n\tpool",
+            "dir: data\n\tpath",
+            ["storage data (zfspool): the cluster defines this storage with type dir"],
+        ),
         ("tank/data", "rpool/data", ["storage data (zfspool): the cluster's definition differs in pool"]),
         ("iso,vztmpl", "iso\n\tdisable", ["storage local (dir): the cluster's definition differs in content, disable"]),
         (

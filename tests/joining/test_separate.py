@@ -181,7 +181,9 @@ def test_a_configuration_that_the_plan_has_not_proven_elsewhere_stops_it_before_
     done = machine.separate(elsewhere=())
 
     assert done.returncode == REFUSED, done
-    assert done.stdout.endswith("/etc/pve/nodes/pve01/qemu-server/100.conf was not found on any other node; nothing was removed\n")
+    assert done.stdout.endswith(
+        "/etc/pve/nodes/pve01/qemu-server/100.conf was not found on any other node; nothing was removed\n"
+    )
     assert machine.files() == sorted(FILES)
     assert not (machine.state / "asked").exists()
 

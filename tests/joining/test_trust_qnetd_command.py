@@ -14,7 +14,7 @@ from pvefleet.core.node import CommandResult
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.joining.trust_qnetd_command import trust_qnetd
-from pvefleet.status.trust_report import TrustReport
+from pvefleet.trust.report import TrustReport
 from tests.support.fleets import fleet_of
 from tests.support.world import World
 

@@ -21,16 +21,14 @@ from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.corosync.test_link import TestLink
 from pvefleet.drain.drain_node import Drain
-from pvefleet.drain.move_guest import MigrateGuest, RelocateGuest
 from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.drain.shutdown_node import Shutdown
 from pvefleet.drain.start_cluster import StartCluster
 from pvefleet.drain.undrain_node import Undrain
-from pvefleet.evidence.expected_votes import Expected, RestoreExpected
+from pvefleet.expected_votes.procedure import Expected, RestoreExpected
 from pvefleet.facts.acme import STAGING
 from pvefleet.failover.checks import Wish
-from pvefleet.failover.migrate import Failback, Migrate, Switchover
 from pvefleet.failover.procedure import Failover
 from pvefleet.failover.salvage import Salvage
 from pvefleet.guests.replication_jobs import JobSettings
@@ -45,6 +43,8 @@ from pvefleet.joining.join import Join
 from pvefleet.joining.qdevice import RemoveQdevice, SetUpQdevice
 from pvefleet.joining.remove_node import RemoveNode
 from pvefleet.joining.reset_node import ResetNode
+from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
+from pvefleet.migration.migrate import Failback, Migrate, Switchover
 from pvefleet.replication.declared_jobs import Declaration
 from pvefleet.replication.replication_apply import ApplyJobs
 from pvefleet.replication.replication_change import DisableJob, EnableJob, UpdateJob

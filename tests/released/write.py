@@ -21,9 +21,9 @@ from lab.pve.pmxcfs.store import Store
 from pvefleet.engine.backups import program
 from pvefleet.facts import recording
 from pvefleet.facts.section import Section
+from pvefleet.logs import command as logs
 from pvefleet.runbooks import proofs_command
 from pvefleet.runbooks.drill import Proof
-from pvefleet.status import logs_command as logs
 from tests.released import offered
 from tests.released.changes import CHANGES
 from tests.released.clusters import certificate

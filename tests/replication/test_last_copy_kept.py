@@ -14,10 +14,10 @@ from pvefleet.core.errors import PvefleetError
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Procedure
-from pvefleet.failover.migrate import Failback, Migrate, Switchover
 from pvefleet.failover.salvage import Salvage
 from pvefleet.guests.replication_jobs import JobSettings
 from pvefleet.joining.remove_node import RemoveNode
+from pvefleet.migration.migrate import Failback, Migrate, Switchover
 from pvefleet.replication.replication_apply import ApplyJobs
 from pvefleet.replication.replication_change import EnableJob
 from pvefleet.replication.replication_create import CreateJob

@@ -26,10 +26,10 @@ from pvefleet.cluster.run import (
     TakenRisk,
 )
 from pvefleet.core.errors import ExitCode
+from pvefleet.execution.report import ExecReport, Execution
 from pvefleet.findings.catalogue import kind_of
+from pvefleet.logs.report import LogLine, LogSource, LogsReport
 from pvefleet.status.check_report import CheckReport
-from pvefleet.status.execution_report import ExecReport, Execution
-from pvefleet.status.logs_report import LogLine, LogSource, LogsReport
 from pvefleet.views.console import print_error
 from pvefleet.views.present import present_aside
 from pvefleet.views.progress import progress

@@ -1,0 +1,41 @@
+"""Backups: where each node's is, and how to read what was fetched."""
+
+from __future__ import annotations
+
+from rich.console import Console
+from rich.text import Text
+
+from pvefleet.backup.report import BackupReport, BackupRow
+from pvefleet.views.rows import Cell, Column, print_rows
+from pvefleet.views.words import count
+
+_MAX_LISTED = 10
+
+
+def print_backup(report: BackupReport, console: Console) -> None:
+    """Print a line per node, and the command that decrypts what was fetched."""
+    console.print(Text.assemble(("Cluster  ", "title"), report.cluster))
+    console.print(Text.assemble(("Backup   ", "title"), report.name))
+    console.print()
+    columns = [Column("NODE"), Column("CONTENTS"), Column("PATH", gives=1, below=True)]
+    print_rows(columns, [_row(row) for row in report.nodes], console)
+    fetched = [row.fetched for row in report.nodes if row.fetched]
+    if fetched:
+        console.print()
+        for path in fetched:
+            console.print(Text(path), soft_wrap=True)
+        read = f"{report.encrypted} <FILE | tar -xz" if report.encrypted else "tar -xzf FILE"
+        console.print(Text.assemble(("To extract: ", "hint"), read), soft_wrap=True)
+    if secrets := sorted({line for row in report.nodes for line in row.secrets}):
+        console.print()
+        console.print(Text("The fetched backups are not encrypted, and these settings may contain secrets:", "warn"))
+        for line in secrets[:_MAX_LISTED]:
+            console.print(Text(f"  {line}"), soft_wrap=True)
+        if more := secrets[_MAX_LISTED:]:
+            console.print(Text(f"  and {count(len(more), 'more file')}; --json lists all"))
+        console.print(Text("To encrypt the backups, add --with-secrets."))
+
+
+def _row(row: BackupRow) -> list[Cell]:
+    holds = f"{count(row.files, 'file')}, {row.size / 2**20:.1f} MiB" if row.path else ""
+    return [row.node, holds, (row.error, "bad") if row.error else row.path]

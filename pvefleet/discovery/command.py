@@ -1,0 +1,114 @@
+"""``cluster.discover``: finds the nodes, shows the hosts.toml that they make, writes it, and looks at the cluster."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Callable
+from dataclasses import replace
+from functools import cache
+from importlib.util import find_spec
+from pathlib import Path
+
+from pvefleet.app.registry import view_of
+from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.program import PROGRAM
+from pvefleet.discovery import inventory_plan as rules
+from pvefleet.discovery.logins_command import Logins, Wanted, opened, pin
+from pvefleet.discovery.report import DiscoveryReport, DiscoveryState
+from pvefleet.fleet.environment import Environment
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.fleet.hosts_editing import Change
+from pvefleet.fleet.hosts_file import HostsFile, read_hosts_file
+from pvefleet.fleet.places import hosts_toml_to_write, typed_path
+from pvefleet.status.command import cluster_status
+from pvefleet.views.present import present_plan
+
+_AROUND = 2
+"""Lines that are shown around a changed one."""
+
+
+def discover(
+    fleet: Fleet,
+    address: str,
+    *,
+    user: str,
+    identity: str,
+    gateway: str,
+    fingerprint: str,
+    plan: bool,
+    yes: bool,
+    as_json: bool,
+) -> DiscoveryReport:
+    """Find the cluster of the node at *address* and write it down, once the operator agrees; then return its status."""
+    if find_spec("paramiko") is None:
+        hint = f"on a node, no hosts.toml is needed: {PROGRAM} cluster.status"
+        raise UsageError("cluster.discover is available only on a workstation", hint=hint)
+    fleet = replace(fleet, passphrase=cache(_asker(fleet.environment)))
+    file = read_hosts_file(hosts_toml_to_write(fleet.environment))
+    if not plan:
+        file.require_writable()
+    key = typed_path(identity).absolute() if identity else None
+    logins = Logins(fleet, file.inventory, Wanted(user, key, gateway, fingerprint, yes))
+    cluster, members = logins.find(address)
+    rules.check_names(file.inventory, cluster, members)
+
+    home = str(Path("~").expanduser())
+    changes = [Change(("gateways", one.name), rules.gateway_table(one, home)) for one in logins.gateways]
+    changes += rules.changes(file.inventory, cluster, members, home)
+    text, inventory = file.changed(changes)
+    if more := tuple(rules.corrections(inventory, cluster, members, home)):
+        text, inventory = file.changed((*changes, *more))
+    report = DiscoveryReport(
+        cluster=cluster,
+        path=str(file.path),
+        state=DiscoveryState.WOULD if changes or logins.keys else DiscoveryState.SAME,
+        nodes=tuple(rules.rows(file.inventory, cluster, members, changes)),
+        lines=_shown(file, text),
+    )
+    if plan:
+        return report
+    if report.state is DiscoveryState.WOULD:
+        if not as_json:
+            present_plan(report, view_of)
+        _consent(fleet.environment, file.path, yes=yes)
+        # Host keys without a node do no harm; a node without its key could not be reached.
+        pin(inventory, logins.keys)
+        if text != file.text:
+            file.write(text)
+        report = replace(report, state=DiscoveryState.WRITTEN)
+    looking = opened(fleet, inventory, cluster)
+    try:
+        return replace(report, status=cluster_status(looking))
+    finally:
+        looking.close()
+
+
+def _shown(file: HostsFile, text: str) -> tuple[str, ...]:
+    """Return a new file whole, and of one that was there the lines that change."""
+    if not file.text.strip():
+        return tuple(text.splitlines())
+    lines = difflib.unified_diff(file.text.splitlines(), text.splitlines(), n=_AROUND, lineterm="")
+    return tuple(lines)[2:]
+
+
+def _consent(environment: Environment, path: Path, *, yes: bool) -> None:
+    if yes:
+        return
+    if not environment.interactive:
+        hint = "pass --yes to write the file without confirmation"
+        raise Refused(f"{path} was not written: there is no terminal to ask for confirmation", hint=hint)
+    from pvefleet.views.prompt import ask_yes
+
+    if not ask_yes(f"Write {path}?"):
+        raise Refused(f"canceled: {path} was not written")
+
+
+def _asker(environment: Environment) -> Callable[[Path], str | None]:
+    def passphrase(path: Path) -> str | None:
+        if not environment.interactive:
+            return None
+        from pvefleet.views.prompt import ask_secret
+
+        return ask_secret(f"Passphrase for {path}: ")
+
+    return passphrase

@@ -1,0 +1,31 @@
+"""``cluster.exec``: one plain command on many nodes."""
+
+from __future__ import annotations
+
+from pvefleet.core.errors import UsageError
+from pvefleet.core.inventory import MOST_SECONDS
+from pvefleet.core.node import CommandResult, Node
+from pvefleet.core.program import PROGRAM
+from pvefleet.execution.report import ExecReport, exec_report
+from pvefleet.fleet.fleet import Fleet
+
+
+def execute(fleet: Fleet, command: str, seconds: str) -> ExecReport:
+    """Run *command*, or what stands after ``--``, through the node's ``/bin/sh`` on every target, side by side."""
+    if bool(command) == bool(fleet.remainder):
+        raise UsageError(
+            "cluster.exec requires exactly one command, either after -- or with --command",
+            hint=f"for example: {PROGRAM} -H pve01,pve02 cluster.exec -- uptime -p",
+        )
+    text = command or fleet.remainder
+    try:
+        limit = float(seconds) if seconds else fleet.policy.command_seconds
+    except ValueError:
+        limit = 0.0
+    if not 0 < limit <= MOST_SECONDS:
+        raise UsageError(f"--timeout must be more than 0 and at most {MOST_SECONDS} seconds, not {seconds!r}")
+
+    def work(node: Node) -> CommandResult:
+        return node.run(("/bin/sh", "-c", text), timeout=limit)
+
+    return exec_report(text, fleet.fan_out(work, nodes=fleet.target_nodes(), seconds=limit))

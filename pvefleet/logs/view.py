@@ -1,0 +1,79 @@
+"""Messages of many nodes: time, node, program, text."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import cycle, islice
+
+from rich.console import Console
+from rich.segment import Segment, Segments
+from rich.text import Text
+
+from pvefleet.logs.report import LogLine, LogSource, LogsReport
+from pvefleet.views.local_time import local_time
+from pvefleet.views.untrusted_text import one_line
+from pvefleet.views.words import count
+
+_STYLE: dict[int | None, str] = {0: "bad", 1: "bad", 2: "bad", 3: "bad", 4: "warn"}
+"""By priority."""
+_OF_NODES = ("cyan", "magenta", "green", "bright_blue", "bright_magenta", "bright_cyan")
+"""By the node's place among those that were asked; red and yellow are for what is wrong."""
+_AT_ONCE = 1000
+_END = 50
+"""So many messages a terminal shows where nobody says how much they want."""
+
+
+def print_logs(report: LogsReport, console: Console) -> Iterator[None]:
+    """Print the messages, each on a line of its own that is never wrapped, then what is missing."""
+    width = max((len(source.node) for source in report.nodes), default=0)
+    colours = {source.node: colour for source, colour in zip(report.nodes, cycle(_OF_NODES), strict=False)}
+    # Rich takes a pipe for a terminal where FORCE_COLOR says so.
+    brief = console.file.isatty() and not report.chosen
+    older = max(0, sum(source.lines for source in report.nodes) - _END) if brief else 0
+    lines = iter(report.lines)
+    errors = sum(1 for line in islice(lines, older) if _STYLE.get(line.priority) == "bad")
+    while some := tuple(islice(lines, _AT_ONCE)):
+        # A text of rich's for each would take a minute.
+        console.print(Segments(_segments(some, width, colours, console)), soft_wrap=True)
+        yield
+    for source in report.nodes:
+        if source.error and not source.told:
+            console.print(Text(source.error, "bad"), soft_wrap=True)
+        elif source.cut and not older:
+            text = f"{source.node}: showing only the newest {count(source.lines, 'message')}; use --lines to see more"
+            console.print(Text(text, "warn"), soft_wrap=True)
+    if older:
+        console.print(Text(_not_shown(report.nodes, older, errors), "hint"), soft_wrap=True)
+    if not any(source.lines or source.error or source.told for source in report.nodes):
+        console.print(Text(f"no log messages found for {', '.join(report.units)}", "unseen"))
+
+
+def _not_shown(nodes: Sequence[LogSource], older: int, errors: int) -> str:
+    most = max(source.lines for source in nodes)
+    among = f", including {count(errors, 'error')}" if errors else ""
+    if any(source.cut for source in nodes):
+        return f"more than {count(older, 'older message')} not shown{among}; use --lines {10 * most} to see more"
+    return f"{count(older, 'older message')} not shown{among}; use --lines {most} to see all"
+
+
+def _timestamp(seconds: float) -> str:
+    """Return the time of a message in the operator's time zone, with milliseconds."""
+    time, _, zone = local_time(seconds, "%Y-%m-%d %H:%M:%S.%f %Z").rpartition(" ")
+    return f"{time[:-3]} {zone}" if time else zone
+
+
+def _segments(lines: Sequence[LogLine], width: int, colours: Mapping[str, str], console: Console) -> Iterator[Segment]:
+    plain = console.color_system is None
+    styles = {name: console.get_style(name) for name in ("unseen", *_OF_NODES, *_STYLE.values())}
+    for line in lines:
+        when = _timestamp(line.when)
+        node, program = f" {line.node:<{width}}", f" {one_line(line.program)}: "
+        text = one_line(line.message).strip()
+        if plain:
+            yield Segment(f"{when}{node}{program}{text}\n")
+            continue
+        yield Segment(when, styles["unseen"])
+        yield Segment(node, styles[colours[line.node]])
+        yield Segment(program)
+        yield Segment(text, styles.get(_STYLE.get(line.priority, "")))
+        yield Segment.line()

@@ -1,0 +1,100 @@
+"""``ha.migrate`` and ``ha.relocate``: HA moves a guest that it looks after, and those that a rule keeps with it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import ClassVar
+
+from pvefleet.cluster import ssh_trust
+from pvefleet.core.finding import Finding
+from pvefleet.drain.emptying import READS
+from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Section
+from pvefleet.failover.checks import sid
+from pvefleet.findings.drain import MIGRATION_WOULD_FAIL
+from pvefleet.guests.downtime import impact_line, migration_impact
+from pvefleet.guests.guest_inventory import guest_inventory
+from pvefleet.ha.forced_stop import shutdown_warning
+from pvefleet.ha.move_order import MIGRATE, RELOCATE, MoveOrder, Premise
+from pvefleet.migration.destination import MigrationMode, destination
+
+_WHILE_OFF = (
+    "Relocate the guest instead, which stops it and starts it on the target: `pvefleet ha.relocate {guest} {to} --plan`"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _MoveGuest(Procedure[Premise]):
+    """One guest goes to another node; *guest* is its number, its name, or what HA calls it."""
+
+    reads: ClassVar[frozenset[Section]] = READS
+    premise_type: ClassVar[type[Premise]] = Premise
+    verb: ClassVar[str]
+
+    guest: str
+    node: str
+    accepted: tuple[str, ...] = ()
+
+    @property
+    def summary(self) -> str:
+        """What it does."""
+        return f"{self.verb} guest {self.guest} to {self.node}"
+
+    @property
+    def _order(self) -> MoveOrder:
+        return MoveOrder(self.verb, self.guest, self.node)
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield what HA has against it, and what it does not look at: disks, devices, room."""
+        yield from self._order.findings(facts)
+        yield from ssh_trust.strangers(facts, {self.node})
+        there, movers = destination(facts, self.node, MigrationMode.MIGRATE), self._order.movers(facts)
+        for guest in guest_inventory(facts).guests:
+            if sid(guest) not in movers or guest.node == self.node:
+                continue
+            fit = there.fit(guest, by_ha=True, live=self.verb == MIGRATE)
+            if fit.may_try:
+                there.take(guest)
+            if not fit.why:
+                continue
+            fix = _WHILE_OFF if fit.obstacles and not there.fit(guest, by_ha=True, live=False).why else ""
+            verdict = "cannot be moved" if fit.obstacles else "may fail to move"
+            message, names = f"{sid(guest)} {verdict} to {self.node}: {fit.why}", {"node": guest.node, "to": self.node}
+            yield MIGRATION_WOULD_FAIL.finding(sid(guest), message, (), fix=fix, guest=self.guest, **names)
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        """Return where the guest is, and who is told."""
+        return self._order.premise(facts)
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Return the downtime of the guest and of the guests that HA keeps with it."""
+        guests = premise.promises(self.node)
+        if self.verb == MIGRATE:
+            lines = migration_impact(guests)
+        else:
+            running = [guest for guest in guests if guest.running]
+            lines = impact_line("down until restarted on the target", running)
+            lines += (shutdown_warning(guest.sid for guest in running),) if running else ()
+        return lines or impact_line("no downtime (already stopped)", guests)
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Yield the one step; none where the guest is there already."""
+        return self._order.lanes(premise)
+
+
+@dataclass(frozen=True, slots=True)
+class MigrateGuest(_MoveGuest):
+    """Have HA migrate a guest."""
+
+    name: ClassVar[str] = "ha.migrate"
+    verb: ClassVar[str] = MIGRATE
+
+
+@dataclass(frozen=True, slots=True)
+class RelocateGuest(_MoveGuest):
+    """Have HA shut a guest down, move it, and start it again."""
+
+    name: ClassVar[str] = "ha.relocate"
+    verb: ClassVar[str] = RELOCATE

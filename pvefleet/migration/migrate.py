@@ -1,0 +1,364 @@
+"""``guest.migrate``, ``switchover`` and ``failback``: guests go to another node that works, and lose nothing.
+
+Proxmox VE's own migration moves them. What makes a switchover short is that the copy is brought up to date before; what
+makes a failback safe is that nothing overwrites the returned node's last writes unless that was said.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import ClassVar
+
+from pvefleet.cluster import detached_tasks as detached
+from pvefleet.cluster import ssh_trust
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.verdict import Check, first_unmet
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.words import named
+from pvefleet.engine.procedure import Command, Lane, NothingToDo, Procedure, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Section
+from pvefleet.failover import from_copy, salvage, takeover
+from pvefleet.failover.data_loss import worst_loss
+from pvefleet.failover.from_copy import FromCopy
+from pvefleet.findings.failover import WRITES_NOBODY_ELSE_HAS
+from pvefleet.guests import guest_lanes, guest_marks, guest_state, last_copy
+from pvefleet.guests.copy_fit import WantedCopy, nothing_lost
+from pvefleet.guests.downtime import impact_line, migration_impact
+from pvefleet.guests.guest_lanes import TASK_SECONDS, Limits, PlacedGuest
+from pvefleet.guests.guest_marks import WORDS
+from pvefleet.guests.guest_startup import DEFAULT_SHUTDOWN_TIMEOUT
+from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.guests.replication_view import JobPlace, replication_view
+from pvefleet.ha import move_order
+from pvefleet.ha.move_order import MIGRATE, MoveOrder
+from pvefleet.migration.destination import Migration, MigrationMode
+from pvefleet.migration.plan import MigrationPlan, migration_plan
+from pvefleet.replication.replication_run import run_step
+from pvefleet.replication.replication_steps import COMMAND_SECONDS, COPY_READS, WITHIN, enable_step
+
+_LIMITS = Limits(node=2)
+"""So many guests leave a node side by side: more only share its network."""
+_AHEAD = 16
+"""So many more may have been looked at before their turn comes."""
+
+
+def continued(one: FromCopy) -> GuestMove:
+    """Return what becomes of a guest that goes on from its copy: what came after that is lost with its disks."""
+    guest = one.guest
+    note = f"recovered from its replica because its disks are missing on {one.source}"
+    return GuestMove(guest.vmid, guest.name, one.source, guest.target, None, None, guest.start, note, ())
+
+
+def row_of(guest: Migration) -> GuestMove:
+    """Return what becomes of a guest that goes: nothing is lost."""
+    # A disk that is sent whole has no snapshot in common with the copies that there are.
+    resync = f"the guest's replicas may need a full resync afterwards: {PROGRAM} replication.status"
+    anew = resync if guest.elsewhere else ""
+    note = "; ".join(one for one in (anew, guest.tight) if one)
+    how = "while off" if not guest.running else "short stop" if guest.type == "lxc" else "live"
+    return GuestMove(guest.vmid, guest.name, guest.source, guest.target, None, 0, guest.running, note, (), how=how)
+
+
+@dataclass(frozen=True, slots=True)
+class Premise:
+    """What the plan rests on.
+
+    Attributes:
+        target: what the cluster calls the node that takes the guests.
+        trips: the guests that are migrated; journals have this name for them.
+        from_copies: those that go on from their copies, as their own node does not have their disks.
+        names: what the cluster calls the nodes of these.
+        orders: what HA is told, for those of *trips* that it moves.
+        going: the guests that go where there is room, as no node was named.
+        spread: how they go. Which node takes one may change with every look: it is no reason to think again.
+        takers: what the cluster calls the nodes that take them.
+        spread_orders: what HA is told, for those of *spread* that it moves.
+    """
+
+    target: str
+    trips: tuple[Migration, ...]
+    from_copies: tuple[FromCopy, ...] = ()
+    names: Mapping[str, str] = field(default_factory=dict)
+    orders: tuple[move_order.Premise, ...] = ()
+    going: tuple[int, ...] = ()
+    spread: tuple[Migration, ...] = field(default=(), compare=False)
+    takers: Mapping[str, str] = field(default_factory=dict, compare=False)
+    spread_orders: tuple[move_order.Premise, ...] = field(default=(), compare=False)
+
+
+def _replica_ids(premise: Premise) -> str:
+    return ", ".join(str(replica.guest.vmid) for replica in premise.from_copies)
+
+
+def _meant(premise: Premise) -> list[str]:
+    """Return the guests that go, as an operator knows them."""
+    going = [(one.type, one.vmid) for one in (*premise.trips, *premise.spread)]
+    going += [(one.guest.type, one.guest.vmid) for one in premise.from_copies]
+    return [f"{WORDS[kind]} {vmid}" for kind, vmid in going]
+
+
+@dataclass(frozen=True, slots=True)
+class _Migrating(Procedure[Premise]):
+    """What the three have in common: the node that takes the guests, and the selector."""
+
+    reads: ClassVar[frozenset[Section]] = frozenset(
+        {Section.GUESTS, Section.HA, Section.HOST_KEY, Section.ROOM, *COPY_READS, *guest_lanes.READS}
+    )
+    stops_all: ClassVar[bool] = False
+    premise_type: ClassVar[type[Premise]] = Premise
+    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
+    single: ClassVar[frozenset[str]] = frozenset({WRITES_NOBODY_ELSE_HAS})
+    mode: ClassVar[MigrationMode]
+    action: ClassVar[str]
+    """The template of the summary, with ``{guests}`` and ``{to}``."""
+    nobody: ClassVar[str] = "all selected guests are already on {to}"
+    """Why nobody goes, where nothing keeps anybody."""
+
+    to: str
+    guests: str
+    accepted: tuple[str, ...] = ()
+
+    @property
+    def summary(self) -> str:
+        """The summary before the guests are known."""
+        return self.action.format(guests="guests", to=self.to or "other nodes")
+
+    def summary_of(self, premise: Premise) -> str:
+        """Return the summary with the guest's name, or with the number of guests."""
+        return self.action.format(guests=named(_meant(premise), "guest"), to=self.to or "other nodes")
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield what keeps single guests, and may be accepted."""
+        plan = self._plan(facts)
+        yield from plan.findings
+        yield from ssh_trust.strangers(facts, {guest.target for guest in plan.migrations})
+        yield from dict.fromkeys(one for order in _orders(plan) for one in order.findings(facts))
+
+    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+        """Return what becomes of each guest, for the plan."""
+        plan, now = self._plan(facts), replication_view(facts, membership(facts)).clock
+        return (
+            *map(self._row, plan.migrations),
+            *(replace(continued(one), copy_age=int(now - (one.guest.moment or 0))) for one in plan.from_copies),
+            *(GuestMove(one.vmid, one.name, "", "", None, None, False, one.why, ()) for one in plan.staying),
+        )
+
+    def asks(self, premise: Premise) -> str:
+        """Return what has to be typed where guests go on from a copy: what came after it does not come back."""
+        return f"recover {_replica_ids(premise)} from replica" if premise.from_copies else ""
+
+    def alternative_confirmations(self, premise: Premise) -> tuple[str, ...]:
+        """Return the text of release 0.2.0."""
+        return (f"run {_replica_ids(premise)} from copies",) if premise.from_copies else ()
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return the downtime of the guests, and the data that is lost or overwritten."""
+        migrations = (*premise.trips, *premise.spread)
+        along = (promise for order in (*premise.orders, *premise.spread_orders) for promise in order.promises(""))
+        lines = migration_impact((*migrations, *along))
+        if replicas := [replica.guest for replica in premise.from_copies]:
+            now = int(replication_view(facts, membership(facts)).clock)
+            lines += (*impact_line("recovered from a replica", replicas), worst_loss(replicas, now))
+        discarded = (guest for guest in migrations if f"{WRITES_NOBODY_ELSE_HAS}:{guest.vmid}" in self.accepted)
+        lines += impact_line(f"unreplicated data on {self.to} is overwritten", discarded)
+        return lines or impact_line("no downtime (already stopped)", migrations)
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        """Return who goes."""
+        plan = self._plan(facts)
+        plan.require_complete()
+        where = self.to or "another node"
+        if not plan.migrations and not plan.from_copies:
+            if plan.staying:
+                raise Refused(f"none of the selected guests can be migrated to {where}", hint=f"{PROGRAM} guest.list")
+            raise NothingToDo(self.nobody.format(to=self.to))
+        pve_names = {node.name: node.pve_name for node in facts.nodes}
+        names = {one.source: pve_names[one.source] for one in plan.from_copies}
+        orders: dict[str, move_order.Premise] = {}
+        for order in (one.premise(facts) for one in _orders(plan)):
+            # Who is kept together goes by one order.
+            if not any(order.sid in other.along for other in orders.values()):
+                orders[order.sid] = order
+        told = tuple(orders.values())
+        if not self.to:
+            takers = {one.target: pve_names[one.target] for one in plan.migrations}
+            going = tuple(one.vmid for one in plan.migrations)
+            return Premise("", (), going=going, spread=plan.migrations, takers=takers, spread_orders=told)
+        return Premise(pve_names[self.to], plan.migrations, plan.from_copies, names, told)
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Yield a lane for each guest, then verify all guests: a guest can die while other guests still migrate."""
+        lanes = tuple(self._guest_lanes(premise))
+        yield from lanes
+        if len(lanes) > 1:
+            promises = (
+                *map(_promise, (*premise.trips, *premise.spread)),
+                *(from_copy.promise_of(replica.guest) for replica in premise.from_copies),
+            )
+            yield Lane(guest_state.verification_step(promises), final=True)
+
+    def _guest_lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Yield a lane for each guest: one that fails keeps no other."""
+        going = (*premise.trips, *premise.spread)
+        targets = {one.ha: one.target for one in going}
+        for order in (*premise.orders, *premise.spread_orders):
+            yield from MoveOrder(MIGRATE, order.sid, targets[order.sid]).lanes(order)
+        for guest in (one for one in going if not one.ha):
+            place = PlacedGuest(guest.vmid, guest.type, guest.source)
+            target = premise.takers.get(guest.target, premise.target)
+            steps = (*self._before(guest), self._move(guest, place, target))
+            yield place.lane(tuple(_unused(guest, step) for step in steps), _LIMITS, ahead=_AHEAD)
+        for one in premise.from_copies:
+            place = PlacedGuest(one.guest.vmid, one.guest.type, one.guest.target)
+            steps = tuple(from_copy.steps(one, (premise.names[one.source], premise.target), most=_LIMITS.node))
+            yield place.lane(steps, _LIMITS, ahead=_AHEAD)
+
+    def moved(self, premise: Premise) -> tuple[GuestMove, ...]:
+        """Return where the guests are, once it is through."""
+        return (*map(self._row, (*premise.trips, *premise.spread)), *map(continued, premise.from_copies))
+
+    def told(self, premise: Premise) -> tuple[str, ...]:
+        """Return what is left to do for guests that went on from a copy."""
+        return tuple(
+            f"replication job {job} stays disabled; when no data of guest {one.guest.vmid} on {one.source} is needed "
+            f"any more, enable the job: {PROGRAM} replication.enable {job}"
+            for one in premise.from_copies
+            for job in one.stopped
+        )
+
+    def _plan(self, facts: ClusterFacts) -> MigrationPlan:
+        return migration_plan(facts, self.guests, self.to, self.mode, self.accepted)
+
+    def _row(self, guest: Migration) -> GuestMove:
+        """Return what becomes of a guest that goes. Beside copies it is told what is lost, not how it goes."""
+        return replace(row_of(guest), how="")
+
+    def _before(self, guest: Migration) -> Iterator[Step]:
+        """Yield what clears the way, and makes the copy on the target new where a job leads there."""
+        if guest.in_the_way:
+            yield _clear_step(guest)
+        if not guest.job or self.mode is MigrationMode.MIGRATE:
+            return
+        if guest.off:
+            yield enable_step(guest.job, through=guest.source, gate=self._nothing_lost(guest), reads=COPY_READS)
+        yield run_step(JobPlace(guest.job, guest.source, guest.target), since=guest.begun, within=guest.within)
+
+    def _nothing_lost(self, guest: Migration) -> tuple[Check, ...]:
+        """Return what keeps the target's last writes: a migration runs the job that leads there, disabled or not."""
+        if not guest.job:
+            return ()
+        if f"{WRITES_NOBODY_ELSE_HAS}:{guest.vmid}" in self.accepted:
+            return (partial(last_copy.nothing_last, going=((guest.vmid, guest.target),), overwritten=True),)
+        return (partial(nothing_lost, copy=WantedCopy(guest.job, guest.source, guest.target)),)
+
+    def _move(self, guest: Migration, place: PlacedGuest, target: str) -> Step:
+        online = ("--online", "1", "--with-local-disks", "1") if guest.type == "qemu" else ("--restart", "1")
+        if guest.type == "qemu" and guest.elsewhere:
+            online = (*online, "--force", "1")
+        if guest.type == "lxc" and guest.shutdown_timeout != DEFAULT_SHUTDOWN_TIMEOUT:
+            # pct migrate does not read the container's down= option.
+            online = (*online, "--timeout", str(guest.shutdown_timeout))
+        has_left = partial(takeover.taken, node=guest.source, vmids=(guest.vmid,))
+        task_ended = partial(first_unmet, (has_left, partial(detached.none_left, node=guest.source, task=place.task)))
+        return Step(
+            id=f"move/{guest.vmid}",
+            title=f"migrate {WORDS[guest.type]} {guest.vmid} from {guest.source} to {guest.target}",
+            reads=guest_state.READS | guest_lanes.READS,
+            gate_reads=COPY_READS,
+            gate=(
+                partial(takeover.speaks, node=guest.target),
+                *self._nothing_lost(guest),
+                partial(guest_marks.free, node=guest.source, vmid=guest.vmid),
+                partial(detached.idle, node=guest.source, task=place.task),
+            ),
+            patience=600.0,
+            act=(place.command("migrate", target, *(online if guest.running else ()), most=_LIMITS.node),),
+            done=(has_left,),
+            settled=(
+                partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=_promise(guest)),
+                partial(takeover.arrived, guest=guest, runs=guest.running),
+            ),
+            within=TASK_SECONDS,
+        )
+
+
+def _promise(guest: Migration) -> GuestPromise:
+    return GuestPromise(guest.vmid, guest.type, guest.running, guest.target)
+
+
+def _orders(plan: MigrationPlan) -> tuple[MoveOrder, ...]:
+    """Return what HA is told to do."""
+    return tuple(MoveOrder(MIGRATE, one.ha, one.target) for one in plan.migrations if one.ha)
+
+
+def _unused(guest: Migration, step: Step) -> Step:
+    """Return the step, which writes to the guest's disks on its target, for where no ghost of it runs there."""
+    ghost = partial(takeover.does_not_run, node=guest.target, vmid=guest.vmid)
+    return replace(step, gate=(*step.gate, ghost), gate_reads=step.gate_reads | {Section.GUESTS})
+
+
+def _clear_step(guest: Migration) -> Step:
+    return Step(
+        id=f"clear/{guest.vmid}",
+        title=f"remove the old cloud-init image of guest {guest.vmid} on {guest.target}",
+        reads=frozenset({Section.ZFS}),
+        gate=(),
+        act=tuple(Command(guest.target, ("zfs", "destroy", name), COMMAND_SECONDS) for name in guest.in_the_way),
+        done=(partial(salvage.without, node=guest.target, datasets=guest.in_the_way),),
+        within=WITHIN,
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Migrate(_Migrating):
+    """Migrate guests, with or without a copy on the target; to wherever there is room where no node is named.
+
+    Nobody goes while one that was named cannot.
+    """
+
+    name: ClassVar[str] = "guest.migrate"
+    mode: ClassVar[MigrationMode] = MigrationMode.MIGRATE
+    nobody: ClassVar[str] = "all selected guests are already on the target node"
+    action: ClassVar[str] = "migrate {guests} to {to}"
+
+    def _plan(self, facts: ClusterFacts) -> MigrationPlan:
+        return migration_plan(facts, self.guests, self.to, self.mode, self.accepted, with_ha=True)
+
+    def _row(self, guest: Migration) -> GuestMove:
+        row = row_of(guest)
+        return replace(row, how=f"{row.how}, by HA") if guest.ha else row
+
+
+@dataclass(frozen=True, slots=True)
+class Switchover(_Migrating):
+    """Migrate guests to where their copies are, after these were brought up to date."""
+
+    name: ClassVar[str] = "guest.switchover"
+    depends_on: ClassVar[tuple[str, ...]] = ("replication.states",)
+    mode: ClassVar[MigrationMode] = MigrationMode.SWITCHOVER
+    action: ClassVar[str] = "switch over {guests} to {to}"
+
+
+@dataclass(frozen=True, slots=True)
+class Failback(_Migrating):
+    """Bring guests home to a node that has returned."""
+
+    name: ClassVar[str] = "guest.failback"
+    depends_on: ClassVar[tuple[str, ...]] = ("replication.states",)
+    mode: ClassVar[MigrationMode] = MigrationMode.FAILBACK
+    nobody: ClassVar[str] = (
+        "no guest needs to fail back to {to}: no guest on another node has a disabled replication job to {to}; select "
+        "other guests with --guests"
+    )
+    action: ClassVar[str] = "fail back {guests} to {to}"
+
+    @property
+    def next_command(self) -> str:
+        """What comes next."""
+        return f"{PROGRAM} replication.status"

@@ -1,0 +1,168 @@
+"""Guests that leave a node which works, or come home to one: who can go, and by which replication job."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.failover.checks import sid
+from pvefleet.failover.decision import NotMoved
+from pvefleet.failover.from_copy import FromCopy
+from pvefleet.failover.takeover import takers
+from pvefleet.guests.fit import Doubt, Fit, doubt_findings
+from pvefleet.guests.guest_inventory import Guest, guest_inventory
+from pvefleet.guests.guest_list import memory_mib, universe
+from pvefleet.guests.selector import EVERYBODY, parse, select
+from pvefleet.ha.ha_orders import carries_out, takes_orders
+from pvefleet.ha.move_order import MIGRATE, MoveOrder
+from pvefleet.migration.destination import Destination, Migration, MigrationMode, destination
+
+
+@dataclass(frozen=True, slots=True)
+class MigrationPlan:
+    """Who goes, who stays, and who goes on from a copy, as their own node does not have their disks; by number.
+
+    Attributes:
+        last_writes: what guests wrote last where they would go, and nobody else has: a finding each, accepted or not.
+        doubts: the unread sources on which the choice of a target depends, by guest ID.
+        left_behind: the staying guests for which the command must fail: the operator has named them, or it is unknown
+            whether they can move.
+    """
+
+    migrations: tuple[Migration, ...]
+    staying: tuple[NotMoved, ...]
+    from_copies: tuple[FromCopy, ...] = ()
+    last_writes: tuple[Finding, ...] = ()
+    doubts: Mapping[int, tuple[Doubt, ...]] = field(default_factory=dict)
+    left_behind: tuple[NotMoved, ...] = ()
+
+    @property
+    def findings(self) -> tuple[Finding, ...]:
+        """The risks of the plan that the operator can accept."""
+        return (*self.last_writes, *doubt_findings(self.doubts))
+
+    def require_complete(self) -> None:
+        """Raise Refused if the plan would move some guests and report success although it leaves others behind."""
+        going = [migration.vmid for migration in self.migrations] + [copy.guest.vmid for copy in self.from_copies]
+        if self.left_behind and going:
+            guest = self.left_behind[0]
+            raise Refused(
+                f"cannot migrate guest {guest.vmid}: {guest.why}; "
+                f"to migrate only the other guests, pass --guests {','.join(map(str, sorted(going)))}",
+                hint=f"{PROGRAM} guest.list",
+            )
+
+
+def migration_plan(
+    facts: ClusterFacts,
+    selector: str,
+    to: str,
+    mode: MigrationMode,
+    accepted: Collection[str] = (),
+    *,
+    with_ha: bool = False,
+) -> MigrationPlan:
+    """Return who can go to the node *to*, or without one to any other; guests that are there already are none of this.
+
+    Args:
+        facts: with GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS and ROOM.
+        accepted: risks that are taken, ``CODE:SUBJECT`` each.
+        with_ha: may HA be told to move those that it looks after?
+    """
+    inventory = guest_inventory(facts)
+    if not inventory.known:
+        raise Refused("the guest list could not be read on any node")
+    chosen = frozenset(select(parse(selector), universe(facts, inventory)).vmids)
+    only_off = mode is MigrationMode.FAILBACK and selector == EVERYBODY
+    names = (to,) if to else takers(facts)
+    nodes = [destination(facts, name, mode, only_off=only_off, accepted=accepted) for name in names]
+    migrations: list[Migration] = []
+    staying: list[NotMoved] = []
+    from_copies: list[FromCopy] = []
+    left_behind: list[NotMoved] = []
+    doubts: dict[int, tuple[Doubt, ...]] = {}
+    named, responding = frozenset(term.strip() for term in selector.split(",")), {node.name for node in facts.seen}
+    for guest in heaviest_first(one for one in inventory.guests if one.vmid in chosen and one.node != to):
+        if only_off and not any(guest.vmid in node.jobs for node in nodes):
+            continue
+        by_ha = with_ha and takes_orders(facts).met and carries_out(facts, sid=sid(guest)).met
+        chooses = by_ha and not to
+        settled = _by_rules(facts, guest, nodes, migrations) if chooses else settle(guest, nodes, by_ha=by_ha)
+        if isinstance(settled.result, str):
+            staying.append(NotMoved(guest.vmid, guest.type, guest.name or "", settled.result))
+            is_named = {str(guest.vmid), guest.name} & named or (mode is MigrationMode.FAILBACK and not only_off)
+            if is_named or (settled.doubts and guest.node in responding):
+                left_behind.append(staying[-1])
+            continue
+        if settled.doubts:
+            doubts[guest.vmid] = settled.doubts
+        if isinstance(settled.result, FromCopy):
+            from_copies.append(settled.result)
+        else:
+            migrations.append(replace(settled.result, ha=sid(guest)) if by_ha else settled.result)
+    return MigrationPlan(
+        tuple(sorted(migrations, key=lambda one: one.vmid)),
+        tuple(sorted(staying, key=lambda one: one.vmid)),
+        tuple(sorted(from_copies, key=lambda one: one.guest.vmid)),
+        tuple(found for node in nodes if to for _, found in sorted(node.last_writes.items())),
+        doubts,
+        tuple(sorted(left_behind, key=lambda guest: guest.vmid)),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Settled:
+    """How a guest moves, or why it stays.
+
+    Attributes:
+        doubts: the unread sources of the nodes that have no known obstacle. A guest that stays with doubts is not
+            known to be stuck.
+    """
+
+    result: Migration | FromCopy | str
+    doubts: tuple[Doubt, ...] = ()
+
+
+def open_doubts(fits: Iterable[Fit]) -> tuple[Doubt, ...]:
+    """Return the doubts about those nodes that have no known obstacle."""
+    return tuple(dict.fromkeys(doubt for fit in fits if not fit.obstacles for doubt in fit.doubts))
+
+
+def _by_rules(facts: ClusterFacts, guest: Guest, nodes: Iterable[Destination], planned: Iterable[Migration]) -> Settled:
+    """Settle a guest of HA's on one of the nodes that its rules leave, with those counted in that go already."""
+    orders = {one.ha: one.target for one in planned if one.ha}
+    others = [one for one in nodes if one.to != guest.node]
+    against = [MoveOrder(MIGRATE, sid(guest), one.to).objection(facts, orders) for one in others]
+    left = [one for one, why in zip(others, against, strict=True) if not why]
+    return Settled(against[0]) if others and not left else settle(guest, left, by_ha=True)
+
+
+def heaviest_first(guests: Iterable[Guest]) -> list[Guest]:
+    """Return guests in the order in which they are placed: small ones find room that large ones have left."""
+    return sorted(guests, key=lambda one: -(memory_mib(one.conf) or 0) if one.conf else 0)
+
+
+def settle(guest: Guest, nodes: Iterable[Destination], *, by_ha: bool = False) -> Settled:
+    """Return how a guest goes, to the node that has its copy, else to the one with most room; or why it stays.
+
+    A node that is known to fit is preferred to a node with an unread source.
+    One that goes is counted in: less is left there for the next. *by_ha*: does HA move it?
+    """
+    fits = [(node, node.fit(guest, by_ha=by_ha)) for node in nodes if node.to != guest.node]
+    doubts = open_doubts(fit for _, fit in fits)
+    candidates = [(node, fit) for node, fit in fits if fit.may_try]
+    if not candidates:
+        undecided_first = sorted((fit for _, fit in fits), key=lambda fit: bool(fit.obstacles))
+        return Settled(undecided_first[0].why if fits else "no other quorate node is available as a target", doubts)
+
+    def preference(candidate: tuple[Destination, Fit]) -> tuple[bool, bool, float]:
+        node, fit = candidate
+        return not fit.doubts, guest.vmid in node.jobs, node.place.memory if node.place else 0.0
+
+    best, fit = max(candidates, key=preference)
+    best.take(guest)
+    return Settled(best.continues_from_replica(guest) or best.migration(guest, unverified=bool(fit.doubts)), doubts)

@@ -1,0 +1,183 @@
+"""Keep logins working when pmxcfs does not: the operator's key in a local file that sshd reads before root's usual one.
+
+root's ``authorized_keys`` is a link into /etc/pve. With pmxcfs stopped the link is dead; with pmxcfs hung, sshd blocks
+while it reads it, and files listed later are never reached. So the local file has to come first, and it names the user
+(``%u``), lest the key open every account.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from pvefleet.core.errors import NodeError
+from pvefleet.core.node import Node
+from pvefleet.core.remote_files import script
+from pvefleet.prepare.report import PrepareRow, PrepareState
+
+DROP_IN = "/etc/ssh/sshd_config.d/00-pvefleet.conf"
+KEYS_DIR = "/etc/ssh/pvefleet"
+KEYS = f"{KEYS_DIR}/authorized_keys.%u"
+REVERT_UNIT = "pvefleet-prepare-revert"
+REVERT_SECONDS = 120
+"""The node puts itself back after this long, unless a second login has been proven by then."""
+
+_TIMEOUT = 20.0
+
+_RESTORE = f"rm -f {DROP_IN}; [ ! -e {DROP_IN}.before ] || mv {DROP_IN}.before {DROP_IN}"
+
+_LOOK = """\
+set -u
+user=$1 key=$2
+sshd -t 2>/dev/null || { echo broken; exit; }
+line=$(sshd -T -C user="$user",host=localhost,addr=127.0.0.1 2>/dev/null | sed -n 's/^authorizedkeysfile //p')
+[ -n "$line" ] || { echo unknown; exit; }
+if grep -qsF "$key" "/etc/ssh/pvefleet/authorized_keys.$user"; then echo has-key; else echo no-key; fi
+echo "$line"
+"""
+
+_APPLY = f"""\
+set -eu
+user=$1 files=$2
+key=$(cat)
+keys={KEYS_DIR}/authorized_keys.$user
+undo() {{ {_RESTORE}; }}
+umask 022
+mkdir -p {KEYS_DIR} /etc/ssh/sshd_config.d
+umask 077
+new=$(mktemp {KEYS_DIR}/.new.XXXXXX)
+[ ! -e "$keys" ] || cat "$keys" >"$new"
+grep -qxF "$key" "$new" || printf '%s\\n' "$key" >>"$new"
+sync "$new"
+mv "$new" "$keys"
+rm -f {DROP_IN}.before
+[ ! -e {DROP_IN} ] || cp -p {DROP_IN} {DROP_IN}.before
+umask 022
+printf '# Kept by pvefleet: logins work although /etc/pve does not.\\nAuthorizedKeysFile %s\\n' "$files" >{DROP_IN}.new
+sync {DROP_IN}.new
+mv {DROP_IN}.new {DROP_IN}
+if ! said=$(sshd -t 2>&1); then undo; echo "sshd -t: $said" >&2; exit 3; fi
+first=$(sshd -T -C user="$user",host=localhost,addr=127.0.0.1 | sed -n 's/^authorizedkeysfile \\([^ ]*\\).*/\\1/p')
+if [ "$first" != "{KEYS}" ]; then
+  undo
+  echo "{DROP_IN} has no effect: sshd_config has no Include before AuthorizedKeysFile," \\
+    "or a Match block overrides the setting" >&2
+  exit 3
+fi
+systemctl stop {REVERT_UNIT}.timer {REVERT_UNIT}.service >/dev/null 2>&1 || true
+if ! systemd-run --quiet --collect --unit={REVERT_UNIT} --on-active={REVERT_SECONDS} /bin/sh -c \\
+  '{_RESTORE}; systemctl reload ssh'; then
+  undo; echo "could not start the automatic revert timer" >&2; exit 3
+fi
+systemctl reload ssh
+"""
+
+_KEEP = f"""\
+systemctl stop {REVERT_UNIT}.timer || exit 4
+[ -e {DROP_IN} ] || exit 5
+rm -f {DROP_IN}.before
+"""
+
+_REVERT = f"""\
+set -u
+systemctl stop {REVERT_UNIT}.timer >/dev/null 2>&1
+{_RESTORE}
+sshd -t && systemctl reload ssh
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class LoginFiles:
+    """What one node's sshd is set to: the files where it looks for a user's keys, and if the local one has the key.
+
+    *refusal* says why nothing can be done there; it is empty where something can.
+    """
+
+    node: str
+    files: tuple[str, ...]
+    has_key: bool
+    refusal: str = ""
+
+    @property
+    def prepared(self) -> bool:
+        """Is the local file first, with the key in it?"""
+        return self.has_key and self.files[:1] == (KEYS,)
+
+    @property
+    def wanted(self) -> str:
+        """The value that AuthorizedKeysFile has to get."""
+        return " ".join((KEYS, *(name for name in self.files if name != KEYS)))
+
+
+def look(node: Node, *, user: str, key: str) -> LoginFiles:
+    """Return what *node*'s sshd does now, by its own ``sshd -T``."""
+    try:
+        result = script(node, _LOOK, user, key, timeout=_TIMEOUT)
+    except NodeError as error:
+        return LoginFiles(node.name, (), False, error.message)
+    lines = result.text.splitlines()
+    if lines[:1] == ["broken"]:
+        return LoginFiles(node.name, (), False, f"the sshd configuration is invalid; check it on {node.name}: sshd -t")
+    if len(lines) != 2 or lines[0] not in ("has-key", "no-key"):
+        return LoginFiles(node.name, (), False, "could not read the AuthorizedKeysFile setting with sshd -T")
+    return LoginFiles(node.name, tuple(lines[1].split()), lines[0] == "has-key")
+
+
+def planned(found: LoginFiles) -> PrepareRow:
+    """Return what would become of a node."""
+    if found.refusal:
+        return PrepareRow(found.node, PrepareState.REFUSED, found.refusal)
+    if found.prepared:
+        return PrepareRow(found.node, PrepareState.ALREADY, f"sshd reads {KEYS} first")
+    note = (
+        f"install the key in {KEYS}, list that file first in {DROP_IN}, validate with sshd -t, "
+        "start an automatic revert timer, reload sshd, test a new login"
+    )
+    return PrepareRow(found.node, PrepareState.WOULD, note)
+
+
+def prepare(node: Node, found: LoginFiles, *, user: str, key: str, login_again: Callable[[], Node]) -> PrepareRow:
+    """Install the key on one node, prove a second login, and only then disarm the node's own revert.
+
+    *node* is an open way to it, which stays open throughout.
+    """
+    if found.refusal or found.prepared:
+        return planned(found)
+    try:
+        applied = node.run(
+            ("/bin/sh", "-c", _APPLY, "pvefleet-prepare", user, found.wanted), timeout=_TIMEOUT, stdin=key.encode()
+        )
+    except NodeError as error:
+        note = f"{error.message}; the node reverts any change automatically within {REVERT_SECONDS} s"
+        return PrepareRow(node.name, PrepareState.NEEDS_HANDS, note)
+    if applied.exit != 0:
+        why = applied.error_text.strip() or f"exit status {applied.exit}"
+        return PrepareRow(node.name, PrepareState.REFUSED, why)
+    failure = _second_login(login_again)
+    if failure:
+        return _put_back(node, f"the test login failed: {failure}")
+    if script(node, _KEEP, timeout=_TIMEOUT).exit != 0:
+        return _put_back(node, "could not cancel the automatic revert timer")
+    return PrepareRow(node.name, PrepareState.PREPARED, "verified with a new SSH login")
+
+
+def _second_login(login_again: Callable[[], Node]) -> str:
+    again = login_again()
+    try:
+        result = again.run(("true",), timeout=5.0)
+    except NodeError as error:
+        return error.message
+    finally:
+        again.close()
+    return "" if result.exit == 0 else f"the test command exited with status {result.exit}"
+
+
+def _put_back(node: Node, why: str) -> PrepareRow:
+    try:
+        result = script(node, _REVERT, timeout=_TIMEOUT)
+    except NodeError as error:
+        note = f"{why}; the revert failed: {error.message}; the node reverts automatically within {REVERT_SECONDS} s"
+        return PrepareRow(node.name, PrepareState.NEEDS_HANDS, note)
+    if result.exit != 0:
+        return PrepareRow(node.name, PrepareState.NEEDS_HANDS, f"{why}; the revert failed: {result.error_text.strip()}")
+    return PrepareRow(node.name, PrepareState.REVERTED, why)

@@ -1,0 +1,119 @@
+"""``cluster.trust``: fetch host keys, show them, pin those that the operator agrees to."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from pvefleet.core.errors import NodeError, UsageError
+from pvefleet.core.inventory import GatewayEntry, Inventory, NodeEntry
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.trust.report import TrustReport, TrustRow, TrustState
+
+if TYPE_CHECKING:
+    from pvefleet.fleet.ssh.known_hosts import HostKey
+
+
+def trust(fleet: Fleet, *, gateway: str, fingerprint: str, yes: bool) -> TrustReport:
+    """Pin the targets' host keys, or that of a *gateway* of hosts.toml, under their names."""
+    inventory = fleet.inventory
+    if inventory is None:
+        raise UsageError("cluster.trust is not available in local mode: run it on the host that connects to the nodes")
+    known_gateways = {entry.name: entry for entry in inventory.gateways}
+    if gateway and gateway not in known_gateways:
+        raise UsageError(f"gateway {gateway!r} is not defined in hosts.toml")
+    entries: tuple[NodeEntry | GatewayEntry, ...] = (known_gateways[gateway],) if gateway else fleet.targets
+    if fingerprint and len(entries) != 1:
+        raise UsageError(f"--fingerprint applies to one node, but {len(entries)} are selected: select one with -H")
+    rows = tuple(_one(fleet, inventory, entry, fingerprint, yes) for entry in entries)
+    return TrustReport(str(inventory.known_hosts), rows)
+
+
+def judge(fleet: Fleet, inventory: Inventory, shown_at: str, key: HostKey, *, fingerprint: str, yes: bool) -> TrustRow:
+    """Pin a host key where it is the right one, and return what became of it.
+
+    Args:
+        shown_at: the address that showed it.
+        key: the key that the server showed when asked for the pinned key types first, under the name to pin.
+        fingerprint: trust it if, and only if, it has this one; empty: the operator is asked.
+        yes: trust it without asking.
+    """
+    from pvefleet.fleet.ssh import known_hosts
+
+    def row(state: TrustState, note: str = "") -> TrustRow:
+        return TrustRow(key.name, state, key.type, key.fingerprint, note)
+
+    known = known_hosts.known(inventory.known_hosts, key.name)
+    if any(one.base64 == key.base64 for one in known):
+        return row(TrustState.KNOWN)
+    if known:
+        # The server was asked for the pinned key types first. A key of another type means that it has none of them.
+        pins = ", ".join(f"{pin.fingerprint} ({pin.type}, line {pin.line})" for pin in known)
+        note = (
+            f"the host key does not match the trusted key {pins}. If {key.name} was reinstalled, remove its lines from "
+            "the known_hosts file and run this command again"
+        )
+        return row(TrustState.CHANGED, note)
+    if fingerprint and fingerprint != key.fingerprint:
+        return row(TrustState.MISMATCH, f"the host key does not match --fingerprint {fingerprint}")
+    _require_writable(inventory.known_hosts)
+    if not (fingerprint or yes or _agrees(fleet, shown_at, key)):
+        note = (
+            "" if fleet.environment.interactive else "no terminal to ask for confirmation: pass --fingerprint or --yes"
+        )
+        return row(TrustState.DECLINED, note)
+    known_hosts.append(inventory.known_hosts, key)
+    return row(TrustState.ADDED)
+
+
+def _one(fleet: Fleet, inventory: Inventory, entry: NodeEntry | GatewayEntry, fingerprint: str, yes: bool) -> TrustRow:
+    try:
+        with fleet.waits.answers([entry.name]):
+            key = _shown(fleet, inventory, entry)
+    except NodeError as error:
+        return TrustRow(entry.name, TrustState.UNREACHABLE, "", "", error.message)
+    if isinstance(entry, NodeEntry) and entry.host_keys:
+        if f"{key.type} {key.base64}" in entry.host_keys:
+            return TrustRow(key.name, TrustState.KNOWN, key.type, key.fingerprint, "")
+        if not fingerprint:
+            note = (
+                "the cluster has a different host key for this node; if the node was reinstalled, read the "
+                "fingerprint at its console and pass it with --fingerprint"
+            )
+            return TrustRow(key.name, TrustState.CHANGED, key.type, key.fingerprint, note)
+    return judge(fleet, inventory, str(entry.endpoint), key, fingerprint=fingerprint, yes=yes)
+
+
+def _shown(fleet: Fleet, inventory: Inventory, entry: NodeEntry | GatewayEntry) -> HostKey:
+    from pvefleet.fleet.ssh import known_hosts
+
+    seconds, known = fleet.policy.connect_seconds, known_hosts.read(inventory.known_hosts)
+    if fleet.stands_on:
+        from pvefleet.fleet.ssh.system_login import scan
+
+        return scan(entry, seconds, known.keys(entry.name))
+    from pvefleet.fleet.ssh import hostkeys
+    from pvefleet.fleet.ssh.connect import shown_host_key
+
+    if isinstance(entry, GatewayEntry):
+        return hostkeys.fetch(entry, seconds=seconds, prefer=known.key_types(entry.name))
+    return shown_host_key(entry, inventory, passphrase=fleet.passphrase, seconds=seconds, known=known)
+
+
+def _require_writable(known_hosts: Path) -> None:
+    """Refuse before anybody compares fingerprints: an inventory that several share may be another's to write beside."""
+    place = next(path for path in (known_hosts, *known_hosts.parents) if os.access(path, os.F_OK))
+    if not os.access(place, os.W_OK):
+        raise UsageError(
+            f"cannot store host keys: you have no write permission for {known_hosts}",
+            hint='set a per-user file in hosts.toml: known_hosts = "~/.ssh/pvefleet_known_hosts"',
+        )
+
+
+def _agrees(fleet: Fleet, shown_at: str, key: HostKey) -> bool:
+    if not fleet.environment.interactive:
+        return False
+    from pvefleet.views.prompt import ask_yes
+
+    return ask_yes(f"The {key.type} host key of {key.name} ({shown_at}) is {key.fingerprint}. Trust this key?")
