@@ -23,7 +23,7 @@ from pvefleet.engine import copies, journal, planning, runs
 from pvefleet.engine.drive import Phase
 from pvefleet.engine.journal import Entry, Header
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
-from pvefleet.engine.site import Site
+from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.cluster import assemble
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -137,14 +137,14 @@ class _Cluster:
         self.facts = assemble(World(self.count).look(Section.COROSYNC))
         self.nodes = {node.name: _Prompt(node.name, self) for node in self.facts.nodes}
 
-    def site(self) -> Site:
+    def site(self) -> RunContext:
         def on_nodes(work: Callable[[Node], T], nodes: Sequence[Node], seconds: float) -> tuple[Outcome[T], ...]:
             return fan_out(nodes, work, limit=32, seconds=seconds)
 
         def observe(_: frozenset[Section]) -> ClusterFacts:
             return self.facts
 
-        return Site(
+        return RunContext(
             cluster=self.facts.cluster,
             nodes=self.nodes,
             observe=observe,
@@ -243,5 +243,5 @@ class _Steps(Procedure[_Premise]):
             gate=(),
             act=(Command(names[number % len(names)], ("true",), 5.0),),
             done=(shows,),
-            within=5.0,
+            timeout=5.0,
         )

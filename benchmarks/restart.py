@@ -95,7 +95,7 @@ def _links(lab: Lab) -> int:
 
 def _settling(lab: Lab) -> float:
     premise = Premise(lab.names, dict.fromkeys(lab.names, ""), (), timers(configured(_conf(lab))))
-    return sum(step.hold for lane in RestartCorosync().lanes(premise) for step in lane.steps)
+    return sum(step.stable_for for lane in RestartCorosync().lanes(premise) for step in lane.steps)
 
 
 def _conf(lab: Lab) -> corosync_conf.CorosyncConf:

@@ -21,7 +21,9 @@ SECTIONS = (
 
 def keepers(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the nodes that keep a box of this cluster."""
-    return tuple(one.name for one in facts.seen if one.agent and not in_another(one.fingerprint, facts.fingerprint))
+    return tuple(
+        one.name for one in facts.responding_nodes if one.agent and not in_another(one.fingerprint, facts.fingerprint)
+    )
 
 
 def turns(keepers: Sequence[str], writer: str) -> dict[str, int]:
@@ -32,7 +34,7 @@ def turns(keepers: Sequence[str], writer: str) -> dict[str, int]:
 
 def well_read(facts: ClusterFacts) -> Iterator[LastSeen]:
     """Yield the gist of each node that has told of all its guests; of the others the box keeps what it has."""
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         here, machine = node.guests_here.value if node.guests_here else None, node.machine.value
         copies = _copies(node)
         if here is None or machine is None or copies is None:

@@ -11,9 +11,9 @@ from pvefleet.agent import black_box_on_node, checks
 from pvefleet.agent.report import AgentReport, AgentRow, AgentState
 from pvefleet.cluster.overload import is_starved
 from pvefleet.core.errors import Refused
+from pvefleet.core.formatting import size
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import size
 from pvefleet.facts import peers, recording
 from pvefleet.facts.black_box import FOLDER, PEERS
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -32,7 +32,7 @@ except (OSError, ValueError) as error:
 def record(fleet: Fleet) -> AgentReport:
     """Read the cluster, and hand that to the nodes that keep a black box."""
     look, facts = fleet.look(*checks.SECTIONS)
-    if not facts.seen and (error := facts.nodes[0].error):
+    if not facts.responding_nodes and (error := facts.nodes[0].error):
         raise error
     keepers = checks.keepers(facts)
     unread = _unread(facts)
@@ -60,7 +60,7 @@ def record(fleet: Fleet) -> AgentReport:
     rows = on_each(fleet, keepers, hand_over, _SECONDS)
     rows += tuple(
         AgentRow(node.name, AgentState.FAILED, f"the node could not be read: {unread[node.name]}")
-        for node in facts.seen
+        for node in facts.responding_nodes
         if node.name in unread
     )
     return AgentReport(fleet.cluster, "write the black boxes", rows)
@@ -93,7 +93,7 @@ def reason(said: CommandResult) -> str:
 
 def _contacts(fleet: Fleet, facts: ClusterFacts) -> dict[str, str]:
     """Return the file with the members' addresses and host keys, by a node with quorum if there is one."""
-    members = {one.name: one.members.value.cluster for one in facts.seen if one.members.value}
+    members = {one.name: one.members.value.cluster for one in facts.responding_nodes if one.members.value}
     able = {name: cluster.quorate for name, cluster in members.items() if cluster and name in checks.keepers(facts)}
     teller = max((node for node in fleet.nodes if node.name in able), key=lambda node: able[node.name], default=None)
     known = peers.contacts(teller, fleet.environment.nonce()) if teller else {}

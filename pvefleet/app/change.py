@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from pvefleet.app.consent import Typed, agree_to, ask_now, read_accepts
-from pvefleet.app.looking import TimedFacts, observe
+from pvefleet.app.polling import TimedFacts, observe
 from pvefleet.app.registry import view_of
 from pvefleet.app.unattended import tell_once
 from pvefleet.cluster import expected_votes as expected
@@ -24,7 +24,7 @@ from pvefleet.engine import copies, planning, runs
 from pvefleet.engine.journal import state
 from pvefleet.engine.observations import Looks
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.site import Site
+from pvefleet.engine.run_context import RunContext
 from pvefleet.evidence.liveness_monitor import LivenessMonitor, Monitored
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads, Section
@@ -76,16 +76,16 @@ def site_of(
     *,
     procedure: Procedure[Any] | None = None,
     monitor: LivenessMonitor | None = None,
-) -> Site:
+) -> RunContext:
     """Return what the engine is handed; *tell* gets every event.
 
     On nodes that the *procedure* takes for lost a login is tried only where evidence is asked for, and does not prove
     them down without it. *monitor* is who looks for those already.
     """
-    words: Mapping[str, OperatorStatement] = procedure.words if procedure else {}
-    parting: Sequence[str] = procedure.parting if procedure else ()
-    server = procedure.server if procedure else ""
-    lost: Sequence[str] = procedure.lost if procedure else ()
+    words: Mapping[str, OperatorStatement] = procedure.operator_statements if procedure else {}
+    parting: Sequence[str] = procedure.departing_nodes if procedure else ()
+    server = procedure.qnetd_address if procedure else ""
+    lost: Sequence[str] = procedure.presumed_down if procedure else ()
     there = asked = quiet = fleet
     looking = monitor or LivenessMonitor(fleet, lost)
 
@@ -112,7 +112,7 @@ def site_of(
             looking.stop()
         tell(event)
 
-    return Site(
+    return RunContext(
         cluster=fleet.cluster,
         nodes={node.name: node for node in fleet.nodes},
         observe=look,
@@ -121,7 +121,7 @@ def site_of(
         folder=fleet.environment.state_folder() / "runs",
         owner=f"{fleet.environment.user()}@{fleet.environment.hostname()}",
         tell=told,
-        typed=Typed(fleet.environment, procedure.files if procedure else {}),
+        typed=Typed(fleet.environment, procedure.secret_files if procedure else {}),
         poll_seconds=fleet.policy.poll_seconds,
     )
 

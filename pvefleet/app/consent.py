@@ -16,7 +16,7 @@ from pvefleet.core.confirmation import same_confirmation
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Lane
-from pvefleet.engine.site import Site
+from pvefleet.engine.run_context import RunContext
 from pvefleet.findings.catalogue import CATALOGUE, kind_of
 from pvefleet.fleet.environment import Environment
 
@@ -52,9 +52,11 @@ class Typed:
         return self._known[name]
 
 
-def ask_now(site: Site, lanes: Sequence[Lane]) -> None:
+def ask_now(site: RunContext, lanes: Sequence[Lane]) -> None:
     """Ask for all that the commands of *lanes* need: nobody is asked in the middle of a change."""
-    for name in dict.fromkeys(one.typed for lane in lanes for step in lane.steps for one in step.act if one.typed):
+    for name in dict.fromkeys(
+        one.stdin_prompt for lane in lanes for step in lane.steps for one in step.act if one.stdin_prompt
+    ):
         site.typed(name)
 
 

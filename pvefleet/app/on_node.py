@@ -13,10 +13,10 @@ from pvefleet.app.program import LOCAL
 from pvefleet.app.scope import Targets
 from pvefleet.app.task import FleetTask, task_path
 from pvefleet.core.errors import UsageError
+from pvefleet.core.formatting import span
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.core.node_name import node_name, same_host
 from pvefleet.core.program import NAME, PROGRAM
-from pvefleet.core.words import span
 from pvefleet.fleet.environment import Environment, current, with_node_state
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.places import typed_path

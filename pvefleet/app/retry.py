@@ -43,5 +43,5 @@ def retry_run(
                 f"run {header.id} has no command left to run, and its step '{step.title}' still fails: {verdict.why}",
                 hint=procedure.status_command,
             )
-    responded = tuple(node.name for node in facts.seen)
+    responded = tuple(node.name for node in facts.responding_nodes)
     return RunNoteReport(header.id, "no command is left to run, and the failed checks pass now", responded, ())

@@ -7,12 +7,12 @@ from collections.abc import Sequence
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.copies import Known, KnownRun
-from pvefleet.engine.site import Site
+from pvefleet.engine.run_context import RunContext
 
 LIST_RUNS = f"list the runs: {PROGRAM} run.list"
 
 
-def find_run(site: Site, known: Known, run: str) -> KnownRun:
+def find_run(site: RunContext, known: Known, run: str) -> KnownRun:
     """Return the run that somebody means by its name or the beginning of that."""
     matches = _named(run, known.runs)
     if not matches and len(strangers := _named(run, known.strangers)) == 1:

@@ -24,7 +24,7 @@ from pvefleet.engine.codec import BadJournal
 from pvefleet.engine.copies import Known, KnownRun
 from pvefleet.engine.journal import history, last_epoch, state
 from pvefleet.engine.procedure import Lane, Procedure
-from pvefleet.engine.site import Site
+from pvefleet.engine.run_context import RunContext
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.skipped_node import away_node
 from pvefleet.views.present import present_aside
@@ -69,7 +69,7 @@ def run_meant(fleet: Fleet, run: str) -> KnownRun | RunNoteReport:
     return find_run(site, known, run) if run else known.runs[0]
 
 
-def shown_run(site: Site, one: KnownRun) -> ShownRun:
+def shown_run(site: RunContext, one: KnownRun) -> ShownRun:
     """Return what has become of a run."""
     doubt = [one.judgement.why] if one.judgement.whose is Whose.NOT_KNOWN and not one.closed else []
     if one.of_runbook:
@@ -139,7 +139,7 @@ def undo_run(fleet: Fleet, run: str, options: ChangeOptions) -> RunReport | RunN
     return _take_up(fleet, run, options, "Undo", runs.undo)
 
 
-def _newest_open(site: Site, known: Known, options: ChangeOptions) -> KnownRun | str:
+def _newest_open(site: RunContext, known: Known, options: ChangeOptions) -> KnownRun | str:
     """Return the newest run that can be taken up, or why there is none.
 
     One that a process of this machine works on is left to that. Where nobody is asked, there must be no choice.
@@ -212,7 +212,7 @@ def _take_up(
         procedure = _procedure(found)
         if found.judgement.whose is Whose.NOT_KNOWN:
             _claim(fleet, found, options)
-        dispensable = found.header.nodes if ended else procedure.dispensable
+        dispensable = found.header.nodes if ended else procedure.optional_for_undo
         if go is not runs.resume:
             # Who did not answer, and is not needed, is not tried again at every look.
             away = {name: away_node(name, why) for name, why in known.unread if name in dispensable}
@@ -284,7 +284,7 @@ def _claim(fleet: Fleet, found: KnownRun, options: ChangeOptions) -> None:
 
 def _still_off(procedure: Procedure[Any], silent: Sequence[str], options: ChangeOptions, fleet: Fleet) -> None:
     """Have the operator state again which nodes are off: since the run was begun, somebody may have started them."""
-    stated = ", ".join(word.text for node, word in procedure.words.items() if node in silent)
+    stated = ", ".join(word.text for node, word in procedure.operator_statements.items() if node in silent)
     if stated:
         typed_text(
             stated,
@@ -325,7 +325,7 @@ def _next_epoch(known: Known, run: str, journalled: int) -> int:
     return max([journalled, *(one.epoch for one in known.leases if one.run == run)]) + 1
 
 
-def _holders(site: Site, known: Known, found: KnownRun, *, dispensable: Sequence[str]) -> tuple[Node, ...]:
+def _holders(site: RunContext, known: Known, found: KnownRun, *, dispensable: Sequence[str]) -> tuple[Node, ...]:
     """Return the nodes that take part; every one that holds the lease has to be reached, but for the dispensable."""
     unread = dict(known.unread)
     away = [name for name in found.header.nodes if name in unread or name not in site.nodes]

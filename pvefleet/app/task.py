@@ -184,7 +184,7 @@ class FleetTask(Task[Any]):
         """Run the body, render what it returns, and return its exit code; some end the command line at once."""
         from pvefleet.app.context import FleetContext
         from pvefleet.app.known_names import remember
-        from pvefleet.app.meanwhile import shown_meanwhile
+        from pvefleet.app.poll_progress import shown_meanwhile
 
         task_begins()
         output = self._output(kwargs)

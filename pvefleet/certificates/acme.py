@@ -63,7 +63,7 @@ class AcmeNode:
 
 def _place(facts: ClusterFacts) -> AcmeNode:
     """Return the first node that can write /etc/pve and whose ACME files were read."""
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         if cluster_health.pmxcfs_writable(facts, node=node.name).met and acme.of(facts, node.name) is not None:
             return AcmeNode(node.name)
     raise Refused("no node has a writable /etc/pve and a readable ACME configuration")
@@ -100,7 +100,7 @@ class Register(Procedure[AcmeNode]):
         return f"{PROGRAM} cluster.acme-status"
 
     @property
-    def files(self) -> Mapping[str, str]:
+    def secret_files(self) -> Mapping[str, str]:
         """The secret that a command needs, and the file it is in."""
         return {_EAB: self.eab} if self.eab else {}
 
@@ -122,7 +122,7 @@ class Register(Procedure[AcmeNode]):
         plain = ("pvenode", "acme", "account", "register", *words)
         if self.eab:
             argv = ("/bin/sh", "-c", _REGISTER_BOUND, "pvefleet-acme", *words)
-            act = Command(premise.node, argv, _SECONDS, note=" ".join(plain), typed=_EAB)
+            act = Command(premise.node, argv, _SECONDS, note=" ".join(plain), stdin_prompt=_EAB)
         else:
             act = Command(premise.node, plain, _SECONDS, b"y\n")
         step = Step(
@@ -132,7 +132,7 @@ class Register(Procedure[AcmeNode]):
             gate=(partial(cluster_health.pmxcfs_writable, node=premise.node),),
             act=(act,),
             done=(partial(acme.has_account, node=premise.node, account=self.account, directory=self.directory),),
-            within=_WITHIN,
+            timeout=_WITHIN,
             atomic=True,
         )
         yield Lane((step,))
@@ -170,7 +170,7 @@ class AddPlugin(Procedure[AcmeNode]):
         return f"{PROGRAM} cluster.acme-status"
 
     @property
-    def files(self) -> Mapping[str, str]:
+    def secret_files(self) -> Mapping[str, str]:
         """The secret that a command needs, and the file it is in."""
         return {_DATA: self.data}
 
@@ -196,9 +196,9 @@ class AddPlugin(Procedure[AcmeNode]):
             title=f"add ACME plugin {self.plugin} for DNS challenges with the DNS API {self.api}",
             reads=_READS,
             gate=gate,
-            act=(Command(premise.node, add, _SECONDS, note=note, typed=_DATA),),
+            act=(Command(premise.node, add, _SECONDS, note=note, stdin_prompt=_DATA),),
             done=(partial(acme.has_plugin, node=premise.node, plugin=self.plugin),),
-            within=_WITHIN,
+            timeout=_WITHIN,
             atomic=True,
             undo=Step(
                 id=f"no-plugin/{self.plugin}",
@@ -207,7 +207,7 @@ class AddPlugin(Procedure[AcmeNode]):
                 gate=gate,
                 act=(Command(premise.node, ("pvenode", "acme", "plugin", "remove", self.plugin), _SECONDS),),
                 done=(partial(acme.no_plugin, node=premise.node, plugin=self.plugin),),
-                within=_WITHIN,
+                timeout=_WITHIN,
             ),
         )
         yield Lane((step,))
@@ -287,7 +287,7 @@ class Order(Procedure[Before]):
             gate=(writable, possible),
             act=(_configure(self.node, premise.settings, wanted),),
             done=(partial(acme.is_set, node=self.node, settings=wanted),),
-            within=_WITHIN,
+            timeout=_WITHIN,
             undo=Step(
                 id=f"settings-back/{self.node}",
                 title=f"restore the previous ACME settings of {self.node}",
@@ -295,7 +295,7 @@ class Order(Procedure[Before]):
                 gate=(writable,),
                 act=(_configure(self.node, wanted, premise.settings),),
                 done=(partial(acme.is_set, node=self.node, settings=premise.settings),),
-                within=_WITHIN,
+                timeout=_WITHIN,
             ),
         )
         command = ("pvenode", "acme", "cert", "order", "--force", "1")
@@ -310,7 +310,7 @@ class Order(Procedure[Before]):
                 partial(tasks.not_failed, node=self.node, task=_TASK),
                 partial(checks.proxy_serves, node=self.node),
             ),
-            within=_ORDER_SECONDS,
+            timeout=_ORDER_SECONDS,
             atomic=True,
             undo=custom_certificate.put_back(self.node, premise.certificate),
         )

@@ -22,7 +22,7 @@ _OF_LETS_ENCRYPT = "Let's Encrypt"
 def acme_report(facts: ClusterFacts) -> AcmeReport:
     """Return what the nodes order, with what, and what stands in the way."""
     base = certificates_report(facts)
-    seen = [(node, node.acme.value) for node in facts.seen if node.acme and node.acme.value]
+    seen = [(node, node.acme.value) for node in facts.responding_nodes if node.acme and node.acme.value]
     # Accounts and plugins are the cluster's: every member has the same, and a node that is still to join its own.
     inside = {node.name for node in without_newcomers(facts).nodes}
     first = next((found for node, found in seen if node.name in inside), AcmeFacts())

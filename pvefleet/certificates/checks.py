@@ -17,8 +17,8 @@ from pvefleet.cluster.own_findings import own_findings
 from pvefleet.cluster.report_fields import common
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import count
 from pvefleet.facts.certificates import AUTHORITY, CUSTOM, NODE, Certificate, CertificateFacts
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
@@ -71,7 +71,7 @@ def certificate_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _nodes(facts: ClusterFacts) -> Iterator[tuple[NodeFacts, CertificateFacts]]:
-    return ((node, node.certificates) for node in facts.seen if node.certificates)
+    return ((node, node.certificates) for node in facts.responding_nodes if node.certificates)
 
 
 def _fingerprint(node: NodeFacts) -> str:

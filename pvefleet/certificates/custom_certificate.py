@@ -96,7 +96,7 @@ def _serve(step: str, title: str, command: Command, *, wanted: str, undo: Step |
         act=(command,),
         done=(partial(checks.holds, node=node, wanted=wanted),),
         settled=(partial(checks.proxy_serves, node=node),),
-        within=20.0,
+        timeout=20.0,
         undo=undo,
     )
 
@@ -135,7 +135,7 @@ class SetCertificate(Procedure[Premise]):
         return f"{PROGRAM} cluster.certs"
 
     @property
-    def files(self) -> Mapping[str, str]:
+    def secret_files(self) -> Mapping[str, str]:
         """The secret that a command needs, and the file it is in."""
         return {_KEY: self.key}
 
@@ -155,7 +155,7 @@ class SetCertificate(Procedure[Premise]):
             _SECONDS,
             note="check that the key matches the certificate; pvenode cert set CERTIFICATE KEY --force 1 --restart 1",
             may_refuse=True,
-            typed=_KEY,
+            stdin_prompt=_KEY,
         )
         title = self.summary
         undo = put_back(self.node, premise.before)

@@ -15,8 +15,8 @@ from pvefleet.certificates import checks
 from pvefleet.cluster import cluster_health
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import named
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.certificates import AUTHORITY, NODE
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -114,7 +114,7 @@ class RenewCertificates(Procedure[Premise]):
             ),
             act=(Command(first, ("rm", "-f", AUTHORITY, _KEY), 10.0), *_issue(first)),
             done=(partial(checks.another, node=first, path=AUTHORITY, since=premise.authority),),
-            within=_WITHIN,
+            timeout=_WITHIN,
         )
 
     def _node(self, node: str, since: str, premise: Premise) -> Step:
@@ -129,7 +129,7 @@ class RenewCertificates(Procedure[Premise]):
             act=_issue(node),
             done=(partial(checks.another, node=node, path=NODE, since=since), partial(checks.signed, node=node)),
             settled=(partial(checks.proxy_serves, node=node),),
-            within=_WITHIN,
+            timeout=_WITHIN,
         )
 
 

@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.fingerprint import in_another, read_fingerprint
+from pvefleet.core.formatting import count, span
 from pvefleet.core.release import VERSION
-from pvefleet.core.words import count, span
 from pvefleet.facts.black_box import LAST_SEEN, LastCopy, LastGuest, LastSeen
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.agent import AGENT_OF_ANOTHER_VERSION, BLACK_BOX_KNEW, BLACK_BOX_UNUSABLE
@@ -31,7 +31,9 @@ def last_seen_guests(facts: ClusterFacts, node: str) -> dict[int, LastGuest]:
 
 def _newest_records(facts: ClusterFacts) -> dict[str, tuple[LastSeen, NodeFacts]]:
     """Return the newest record of each node, and the node whose black box holds it."""
-    kept = [(last, holder) for holder in facts.seen if holder.last_seen for last in holder.last_seen.value or ()]
+    kept = [
+        (last, holder) for holder in facts.responding_nodes if holder.last_seen for last in holder.last_seen.value or ()
+    ]
     ours = [pair for pair in kept if not in_another(read_fingerprint(pair[0].fingerprint), facts.fingerprint)]
     return {
         node.name: max(records, key=lambda pair: pair[0].at)
@@ -42,7 +44,7 @@ def _newest_records(facts: ClusterFacts) -> dict[str, tuple[LastSeen, NodeFacts]
 
 def agent_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield agents that are not ours, and boxes that would be of no use."""
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         if node.agent is None:
             continue
         if node.agent.version != VERSION:

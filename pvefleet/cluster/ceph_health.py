@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 from pvefleet.cluster.verdict import MET, Verdict, first_unmet, unmet
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import count
+from pvefleet.core.formatting import count
 from pvefleet.facts.ceph import CephDaemons, CephFacts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import Seen
@@ -27,7 +27,7 @@ _MOST_NAMED = 5
 
 def daemons(facts: ClusterFacts, node: str) -> CephDaemons | None:
     """Return the OSDs and monitors of a node; None where that was not seen."""
-    return next((one.ceph.daemons.value for one in facts.seen if one.name == node and one.ceph), None)
+    return next((one.ceph.daemons.value for one in facts.responding_nodes if one.name == node and one.ceph), None)
 
 
 def runs_on(facts: ClusterFacts, node: str) -> bool:
@@ -38,7 +38,7 @@ def runs_on(facts: ClusterFacts, node: str) -> bool:
 
 def monitor_nodes(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the nodes that run a monitor, of those that were read."""
-    return tuple(one.name for one in facts.seen if (here := daemons(facts, one.name)) and here.monitors)
+    return tuple(one.name for one in facts.responding_nodes if (here := daemons(facts, one.name)) and here.monitors)
 
 
 def answers(facts: ClusterFacts) -> Verdict:
@@ -98,7 +98,7 @@ def judged(facts: ClusterFacts, *, node: str) -> Verdict:
         return unmet(f"could not determine whether {node} runs Ceph OSDs or monitors")
     if not runs_on(facts, node):
         return MET
-    stop = next(one.ceph_stop for one in facts.seen if one.name == node)
+    stop = next(one.ceph_stop for one in facts.responding_nodes if one.name == node)
     if stop is None:
         return unmet(f"the Ceph ok-to-stop check was not run for {node}")
     return _unanswered(*_whole(facts), *(one for one in (stop.osds, stop.monitors) if one is not None))
@@ -112,7 +112,7 @@ def may_stop(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def not_refused(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that none of Ceph's answers refuses to stop *node*. A missing answer does not hide another one."""
-    stop = next((seen.ceph_stop for seen in facts.seen if seen.name == node), None)
+    stop = next((seen.ceph_stop for seen in facts.responding_nodes if seen.name == node), None)
     osds = stop.osds.value if stop and stop.osds else None
     if osds is not None and osds.unknown_pgs:
         return unmet(f"Ceph has {count(osds.unknown_pgs, 'placement group')} in an unknown state")
@@ -140,7 +140,7 @@ def noout_not_ours(facts: ClusterFacts) -> Verdict:
 
 def standing_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield that ``noout`` is set, and by which change of ours. One that is not over yet takes it back itself."""
-    if any(node.held_run and node.held_run.value for node in facts.seen):
+    if any(node.held_run and node.held_run.value for node in facts.responding_nodes):
         return
     by = _first(one.noout_by for one in _asked(facts)).value
     if by and noout_set(facts).met:
@@ -150,11 +150,13 @@ def standing_findings(facts: ClusterFacts) -> Iterator[Finding]:
 def fault_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the OSDs that are down, and that Ceph is full."""
     status, dump = _whole(facts)
-    where = {osd: node.name for node in facts.seen if (here := daemons(facts, node.name)) for osd in here.osds}
+    where = {
+        osd: node.name for node in facts.responding_nodes if (here := daemons(facts, node.name)) for osd in here.osds
+    }
     down = [one.id for one in dump.value.osds if not one.is_up] if dump.value else []
     for osd in (one for one in down if one in where):
         yield OSD_DOWN.finding(str(osd), f"osd.{osd} on {where[osd]} is down")
-    unread = [node.name for node in facts.nodes if not node.read]
+    unread = [node.name for node in facts.nodes if not node.responded]
     if unread and (away := [f"osd.{one}" for one in down if one not in where]):
         subject = unread[0] if len(unread) == 1 else facts.cluster
         yield OSDS_AWAY.finding(subject, f"Ceph OSDs are down ({_some(away)}), and {', '.join(unread)} did not respond")
@@ -163,7 +165,7 @@ def fault_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _asked(facts: ClusterFacts) -> Iterator[CephFacts]:
-    return (node.ceph for node in facts.seen if node.ceph and node.ceph.status)
+    return (node.ceph for node in facts.responding_nodes if node.ceph and node.ceph.status)
 
 
 def _whole(facts: ClusterFacts) -> tuple[Any, Any]:

@@ -24,7 +24,7 @@ _LEAST_SHARED = 32 * 2**20
 
 def everyone_read(facts: ClusterFacts) -> Verdict:
     """Was every node of hosts.toml and of the nodelist read?"""
-    unread = [node for node in facts.nodes if not node.read]
+    unread = [node for node in facts.nodes if not node.responded]
     if unread:
         error = unread[0].error
         return unmet(f"{unread[0].name} could not be read: {error.message if error else 'no response'}")
@@ -32,7 +32,7 @@ def everyone_read(facts: ClusterFacts) -> Verdict:
     return unmet(f"cluster member {unlisted[0]} is not listed in hosts.toml") if unlisted else MET
 
 
-def members_whole(facts: ClusterFacts) -> Verdict:
+def all_nodes_are_members(facts: ClusterFacts) -> Verdict:
     """Does every node see every node of the nodelist as a member, with quorum, in one and the same ring?"""
     read = everyone_read(facts)
     if not read.met:
@@ -62,7 +62,7 @@ def ring_ids(facts: ClusterFacts) -> Hashable:
     return tuple((node.name, node.quorum.value.ring_id if node.quorum.value else None) for node in facts.nodes)
 
 
-def links_whole(facts: ClusterFacts, *, node: str = "") -> Verdict:
+def all_links_connected(facts: ClusterFacts, *, node: str = "") -> Verdict:
     """Is every link of every node, or of this one, connected to every other, by both ends' views?"""
     return all_connected(row for row in link_rows(facts, membership(facts)) if node in ("", row.source, row.target))
 
@@ -190,7 +190,7 @@ def pmxcfs_writable(facts: ClusterFacts, *, node: str) -> Verdict:
     state = seen.pmxcfs.value if seen else None
     if seen and seen.pmxcfs.kind is ProblemKind.TIMED_OUT:
         # A node that has much to do may answer a moment later.
-        return Verdict(False, f"reading /etc/pve on {node} timed out", passes=True)
+        return Verdict(False, f"reading /etc/pve on {node} timed out", transient=True)
     if state is None:
         return unmet(f"/etc/pve on {node} could not be read")
     if not state.mounted:

@@ -28,32 +28,32 @@ def running_version(node: NodeFacts) -> int | None:
 
 def agreed_version(facts: ClusterFacts) -> int | None:
     """Return the one version that all nodes that could say run, or None."""
-    versions = {version for node in facts.seen if (version := running_version(node)) is not None}
+    versions = {version for node in facts.responding_nodes if (version := running_version(node)) is not None}
     return versions.pop() if len(versions) == 1 else None
 
 
 def config_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
     """Yield differences between nodes, between files, and between file and running corosync."""
     record = conf_of_record(facts)
-    removed = [node.name for node in facts.seen if was_removed(node, record)]
+    removed = [node.name for node in facts.responding_nodes if was_removed(node, record)]
     for name in removed:
         message = f"{name} was removed from the cluster but is still running with the old cluster configuration"
         yield REMOVED_NODE_UP.finding(name, message)
     versions = {
         node.name: version
-        for node in facts.seen
+        for node in facts.responding_nodes
         if node.name not in removed and (version := running_version(node)) is not None
     }
     behind = [name for name, version in versions.items() if version < max(versions.values())]
     if behind:
         evidence = [f"{name} runs config version {version}" for name, version in versions.items()]
         message = "the nodes run different versions of corosync.conf"
-        files = {node.name: node.conf_running_file.value for node in facts.seen}
+        files = {node.name: node.conf_running_file.value for node in facts.responding_nodes}
         file, fix = files[behind[0]], ""
         if file is not None and file.conf.config_version == max(versions.values()):
             fix = "The file is current but not loaded. Reload it on {node}: `corosync -t && corosync-cfgtool -R`"
         yield CONF_VERSIONS_DIFFER.finding(facts.cluster or "cluster", message, evidence, fix=fix, node=behind[0])
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         yield from _files(node, told=node.name in behind)
     yield from _left_over(facts, membership)
     yield from _inventory(facts, membership, removed)
@@ -79,12 +79,16 @@ def _files(node: NodeFacts, *, told: bool) -> Iterator[Finding]:
 def _left_over(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
     """Yield the directories of nodes that have left, by the copy of a node that has quorum."""
     record, viewers = conf_of_record(facts), membership.main.viewers if membership.main else ()
-    copies = [node for node in facts.seen if node.name in viewers and node.quorum.value and node.quorum.value.quorate]
+    copies = [
+        node
+        for node in facts.responding_nodes
+        if node.name in viewers and node.quorum.value and node.quorum.value.quorate
+    ]
     copy = next((node for node in copies if node.folders and node.folders.value), None)
     if record is None or copy is None or copy.folders is None or copy.folders.value is None:
         return
     # One that was renamed has made itself a directory: it has to get its name back first.
-    live = {node_name(node.machine.value.hostname) for node in facts.seen if node.machine.value}
+    live = {node_name(node.machine.value.hostname) for node in facts.responding_nodes if node.machine.value}
     for name in sorted(set(copy.folders.value) - live - {node.name for node in record.conf.nodes}):
         owned = copy.guests_owned.value.guests if copy.guests_owned.value else ()
         guests = ", ".join(str(guest.vmid) for guest in owned if guest.node == name)
@@ -97,7 +101,7 @@ def _left_over(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]
 def _inventory(facts: ClusterFacts, membership: Membership, removed: Collection[str]) -> Iterator[Finding]:
     if facts.here:
         return
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         file = own_conf(node)
         name = file.conf.cluster_name if file else ""
         if name and facts.cluster and name != facts.cluster:
@@ -115,5 +119,5 @@ def _inventory(facts: ClusterFacts, membership: Membership, removed: Collection[
             yield MEMBER_NOT_IN_INVENTORY.finding(peer.name, message)
     for node in facts.nodes:
         known = membership.by_name(node.name) is not None or node.name in removed
-        if not known and not (node.read and in_no_cluster(node)):
+        if not known and not (node.responded and in_no_cluster(node)):
             yield NOT_IN_NODELIST.finding(node.name, f"{node.name} is in hosts.toml but not in the corosync nodelist")

@@ -28,7 +28,7 @@ def died_at(facts: ClusterFacts, lost: str) -> int | None:
     ids = {one.name: one.nodeid for one in members.peers}
     formed = {
         ids[node.name]: node.formations.value
-        for node in facts.seen
+        for node in facts.responding_nodes
         if node.name in members.main.viewers and node.name in ids and node.formations and node.formations.value
     }
     since = missed_since(formed, peer.nodeid)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.verdict import MET, Verdict, lost, unmet
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import DetachedTask
 
@@ -32,7 +32,7 @@ def not_failed(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
         return unmet(f"the state of background task {task} on {node} is unknown")
     if found.runs:
         return unmet(f"{node}: {found.said or 'the task is running, with no output yet'}")
-    return lost(f"{node}: {found.failure}") if found.failure else MET
+    return failed_permanently(f"{node}: {found.failure}") if found.failure else MET
 
 
 def none_left(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
@@ -42,4 +42,4 @@ def none_left(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
     found = task_on(facts, node=node, task=task)
     if found is None:
         return MET
-    return lost(found.failure) if found.failure else unmet(found.said or f"the task is queued on {node}")
+    return failed_permanently(found.failure) if found.failure else unmet(found.said or f"the task is queued on {node}")

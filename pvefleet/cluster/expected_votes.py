@@ -36,7 +36,7 @@ def view(facts: ClusterFacts) -> QuorumStatus | None:
     """Return what the first node of that partition sees."""
     members = membership(facts)
     viewers = members.main.viewers if members.main else ()
-    return next((node.quorum.value for node in facts.seen if node.name in viewers), None)
+    return next((node.quorum.value for node in facts.responding_nodes if node.name in viewers), None)
 
 
 def expected_findings(facts: ClusterFacts, wanted: int) -> Iterator[Finding]:

@@ -160,15 +160,17 @@ def _ha_view(facts: ClusterFacts, members: Membership) -> HaView:
         node_states=dict(manager.node_status) if manager else {},
         guests=_guests(facts, speaking, aliases),
         agents=agents,
-        majors={node.name: major for node in facts.seen if (major := _major(node)) is not None},
+        majors={node.name: major for node in facts.responding_nodes if (major := _major(node)) is not None},
     )
 
 
 def _speaking_node(facts: ClusterFacts, members: Membership) -> NodeFacts | None:
     """Return the first node that has the HA files: of the quorate partition if there is one."""
     ranked = [name for part in members.partitions for name in part.viewers]
-    by_name = {node.name: node for node in facts.seen}
-    ordered = [by_name[name] for name in ranked] + [node for node in facts.seen if node.name not in set(ranked)]
+    by_name = {node.name: node for node in facts.responding_nodes}
+    ordered = [by_name[name] for name in ranked] + [
+        node for node in facts.responding_nodes if node.name not in set(ranked)
+    ]
     return next((node for node in ordered if _files(node) is not None), None)
 
 
@@ -204,7 +206,7 @@ def _renamed(one: GroupOrRule, aliases: Mapping[str, str]) -> GroupOrRule:
 def _guests(
     facts: ClusterFacts, speaking: NodeFacts | None, aliases: Mapping[str, str]
 ) -> Mapping[int, tuple[str, str]] | None:
-    candidates = [speaking, *facts.seen] if speaking else list(facts.seen)
+    candidates = [speaking, *facts.responding_nodes] if speaking else list(facts.responding_nodes)
     owned = next((node.guests_owned.value for node in candidates if node and node.guests_owned.value), None)
     if owned is None:
         return None
@@ -235,7 +237,7 @@ def _agents(
             Agent(
                 name=name,
                 member=ids.get(name) in members.main.members if members.main else None,
-                quorate=_quorate(node) if node and node.read else None,
+                quorate=_quorate(node) if node and node.responded else None,
                 status=status,
                 age=clock - status.timestamp if status else None,
                 watchdog=node.ha.watchdog.value if node and node.ha else None,
@@ -256,7 +258,7 @@ def _manager_age(facts: ClusterFacts, files: HaFiles | None, manager: ManagerSta
     """Return the age of the manager's last round, by the clock that stamped it where that node was read."""
     if files is None or manager is None or manager.timestamp is None:
         return None
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         own = _files(node)
         if node.name == manager.master_node and own and own.manager.value and own.manager.value.timestamp is not None:
             return own.clock - own.manager.value.timestamp

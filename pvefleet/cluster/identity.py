@@ -27,7 +27,7 @@ def identity_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 def require_known(facts: ClusterFacts) -> None:
     """Refuse for a node that is not what hosts.toml says, where there are others that are."""
-    read = {node.name for node in facts.seen}
+    read = {node.name for node in facts.responding_nodes}
     wrong = {finding.subject: finding for finding in identity_findings(facts) if finding.subject in read}
     if wrong and read - wrong.keys():
         name, found = next(iter(wrong.items()))

@@ -128,7 +128,7 @@ def flaps(
     One that came back once corosync on its other end had been started again went with that node, and one that is still
     down is a finding of its own.
     """
-    by_name = {one.name: one for one in facts.seen}
+    by_name = {one.name: one for one in facts.responding_nodes}
     lost: Counter[tuple[int, int]] = Counter()
     for drop in trouble.drops:
         still = drop.back is None and link_state(node, drop.peer, drop.link) is LinkState.DOWN

@@ -94,7 +94,7 @@ def conf_of_record(facts: ClusterFacts) -> ConfFile | None:
     """
     ranked: list[tuple[bool, int, bool, bool, ConfFile]] = []
     cluster = facts.fingerprint
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         stranger = in_another(node.fingerprint, cluster)
         quorate = bool(node.quorum.value and node.quorum.value.quorate)
         for seen, of_record in ((node.conf_cluster_file, True), (node.conf_running_file, False)):
@@ -116,7 +116,7 @@ def membership(facts: ClusterFacts) -> Membership:
         name = aliases.get(pve_name, pve_name)
         peers.append(Peer(name, node.nodeid, node.votes, node.addresses, listed=pve_name in aliases))
     views: dict[tuple[frozenset[int], bool], list[str]] = {}
-    for seen in facts.seen:
+    for seen in facts.responding_nodes:
         quorum = seen.quorum.value
         # One that was removed and has booted again sees itself alone: that parts nobody.
         if quorum is not None and not was_removed(seen, record):

@@ -15,7 +15,11 @@ def mentions(facts: ClusterFacts, pve_name: str, by: Collection[str]) -> tuple[M
 
     Takes facts with MENTIONS.
     """
-    copies = [node.mentions.value for node in facts.seen if node.name in by and node.mentions and node.mentions.value]
+    copies = [
+        node.mentions.value
+        for node in facts.responding_nodes
+        if node.name in by and node.mentions and node.mentions.value
+    ]
     own = f"nodes/{pve_name}/"
     lines = copies[0].lines if copies else ()
     return tuple(line for line in lines if line.names(pve_name) and not line.file.startswith(own))

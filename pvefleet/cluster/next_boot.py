@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pvefleet.cluster.verdict import MET, Verdict, lost, unmet
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.node import LOCALLY
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -14,7 +14,9 @@ from pvefleet.findings.reboots import KERNEL_WAITS
 
 def kernel_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the nodes that would boot a newer kernel than the one that they run. An older one was pinned on purpose."""
-    seen = {node.name: node.next_boot.value for node in facts.seen if node.next_boot and node.next_boot.value}
+    seen = {
+        node.name: node.next_boot.value for node in facts.responding_nodes if node.next_boot and node.next_boot.value
+    }
     waits = {name: boot for name, boot in seen.items() if age(boot.kernel) > age(boot.running)}
     for name, boot in waits.items():
         evidence = [f"running kernel {boot.running}, installed kernel {boot.kernel}"]
@@ -26,16 +28,18 @@ def asked_from(facts: ClusterFacts, node: str) -> bool:
     """Do we stand on the node, or come through it?"""
     return any(
         one.via == LOCALLY or (one.next_boot and one.next_boot.value and one.next_boot.value.asked_from_here)
-        for one in facts.seen
+        for one in facts.responding_nodes
         if one.name == node
     )
 
 
 def watched(facts: ClusterFacts, *, node: str) -> Verdict:
     """Would we still be there to see the node come back?"""
-    seen = next((one.next_boot for one in facts.seen if one.name == node), None)
+    seen = next((one.next_boot for one in facts.responding_nodes if one.name == node), None)
     if seen is None or seen.value is None:
         return unmet(f"could not determine whether this command runs on {node} or connects through it")
     if asked_from(facts, node):
-        return lost(f"this command runs on {node} and would stop with it: continue from another node or a workstation")
+        return failed_permanently(
+            f"this command runs on {node} and would stop with it: continue from another node or a workstation"
+        )
     return MET

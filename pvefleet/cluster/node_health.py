@@ -21,12 +21,12 @@ from pvefleet.findings.pmxcfs import PMXCFS_APART, PMXCFS_HANGS, PMXCFS_NOT_RUNN
 
 def node_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield what is wrong with each node that was read, and versions that differ between them."""
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         yield from overload_findings(node)
         yield from _pmxcfs(node)
         yield from _machine(facts, node)
         yield from _sources(node)
-    versions = {node.name: node.version.value.version for node in facts.seen if node.version.value}
+    versions = {node.name: node.version.value.version for node in facts.responding_nodes if node.version.value}
     if len(set(versions.values())) > 1:
         evidence = [f"{name} {version}" for name, version in versions.items()]
         message = "the nodes run different versions of Proxmox VE"
@@ -133,8 +133,12 @@ def connection_findings(facts: ClusterFacts) -> Iterator[Finding]:
     Only what lives is judged: quorate nodes, where the map of members is kept up to date, and nodes whose own pmxcfs
     answers. Two that do not see each other are one finding, of the one that more nodes miss.
     """
-    views = {node.name: node for node in facts.seen if _tells(node)}
-    missed = {node.name: [name for name in views if _misses(views[name], node)] for node in facts.seen if _alive(node)}
+    views = {node.name: node for node in facts.responding_nodes if _tells(node)}
+    missed = {
+        node.name: [name for name in views if _misses(views[name], node)]
+        for node in facts.responding_nodes
+        if _alive(node)
+    }
     told: set[str] = set()
     for name, by in sorted(missed.items(), key=lambda one: -len(one[1])):
         others = [viewer for viewer in by if viewer not in told]

@@ -32,13 +32,13 @@ def outsiders(facts: ClusterFacts) -> Mapping[str, Standing]:
     """
     record = conf_of_record(facts)
     if record is None:
-        alone = [node.name for node in facts.seen if in_no_cluster(node)]
+        alone = [node.name for node in facts.responding_nodes if in_no_cluster(node)]
         return dict.fromkeys(alone, Standing.ALONE) if len(alone) > 1 else {}
     listed = frozenset(node.name for node in record.conf.nodes)
-    foreign = {node.name for node in facts.seen if in_another(node.fingerprint, facts.fingerprint)}
+    foreign = {node.name for node in facts.responding_nodes if in_another(node.fingerprint, facts.fingerprint)}
     stands = {
         node.name: Standing.FOREIGN if node.name in foreign else _outside(node, record, listed=node.pve_name in listed)
-        for node in facts.seen
+        for node in facts.responding_nodes
     }
     return {name: how for name, how in stands.items() if how is not None}
 

@@ -55,7 +55,7 @@ def overload_findings(node: NodeFacts) -> Iterator[Finding]:
 
 def adjust_for_overload(facts: ClusterFacts, findings: Iterable[Finding]) -> Iterator[Finding]:
     """Yield *findings* with one load finding per node, and without advice to restart a service under overload."""
-    overloaded = [node.name for node in facts.seen if node.load and node.load.is_overloaded]
+    overloaded = [node.name for node in facts.responding_nodes if node.load and node.load.is_overloaded]
     reported: set[str] = set()
     for finding in findings:
         if finding.code == NODE_OVERLOADED:

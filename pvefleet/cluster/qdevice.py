@@ -40,7 +40,7 @@ def qdevice_row(facts: ClusterFacts, members: Membership) -> QdeviceRow | None:
     record = conf_of_record(facts)
     if record is None or record.conf.qdevice is None:
         return None
-    answers = [(node.name, node.qdevice) for node in facts.seen if node.qdevice is not None]
+    answers = [(node.name, node.qdevice) for node in facts.responding_nodes if node.qdevice is not None]
     hosts = [seen.value.host for _, seen in answers if seen.value]
     connected = tuple(name for name, seen in answers if seen.value and seen.value.state == CONNECTED)
     return QdeviceRow(
@@ -62,7 +62,7 @@ def qdevice_findings(facts: ClusterFacts, members: Membership) -> Iterator[Findi
 
     Where corosync itself does not run, that is the finding.
     """
-    asked = [node for node in facts.seen if node.qdevice is not None and not node.quorum.problem]
+    asked = [node for node in facts.responding_nodes if node.qdevice is not None and not node.quorum.problem]
     answers = {node.name: node.qdevice.value for node in asked if node.qdevice and node.qdevice.value}
     apart = {name: one for name, one in answers.items() if one.state != CONNECTED}
     if len(apart) > 1 and len(apart) == len(answers):
@@ -111,5 +111,5 @@ def _is_voteless(node: NodeFacts) -> bool:
 
 def _votes_cast(facts: ClusterFacts, members: Membership) -> int | None:
     viewers = members.main.viewers if members.main else ()
-    views = [node.quorum.value for node in facts.seen if node.name in viewers and node.quorum.value]
+    views = [node.quorum.value for node in facts.responding_nodes if node.name in viewers and node.quorum.value]
     return next((view.qdevice.votes for view in views if view.qdevice), 0 if views else None)

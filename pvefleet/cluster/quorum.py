@@ -47,7 +47,7 @@ def quorum_row(facts: ClusterFacts, membership: Membership) -> QuorumRow:
 
 def corosync_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield what is wrong with corosync on the nodes that were read."""
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         problem = node.quorum.problem
         if problem is None:
             continue
@@ -89,7 +89,7 @@ def quorum_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
 def _alone_since_boot(facts: ClusterFacts, parts: tuple[Partition, ...]) -> list[NodeFacts]:
     """Return the nodes that have just booted and have not found the others yet."""
     alone = {name for part in parts if not part.quorate and len(part.members) == 1 for name in part.viewers}
-    return [node for node in facts.seen if node.name in alone and _boots(node)]
+    return [node for node in facts.responding_nodes if node.name in alone and _boots(node)]
 
 
 def _boots(node: NodeFacts) -> bool:
@@ -103,7 +103,7 @@ def _coming(node: NodeFacts) -> Finding:
 
 def _rings(facts: ClusterFacts, membership: Membership, subject: str) -> Iterator[Finding]:
     for part in membership.partitions:
-        views = [(node.name, node.quorum.value) for node in facts.seen if node.name in part.viewers]
+        views = [(node.name, node.quorum.value) for node in facts.responding_nodes if node.name in part.viewers]
         rings = [(name, view.ring_id) for name, view in views if view]
         if len({ring for _, ring in rings}) > 1:
             evidence = [f"{name}: ring ID {ring}" for name, ring in rings]
@@ -135,14 +135,16 @@ def _expected(facts: ClusterFacts, membership: Membership, subject: str) -> Iter
 
 
 def _runs_another(facts: ClusterFacts, part: Partition, version: int | None) -> bool:
-    running = {running_version(node) for node in facts.seen if node.name in part.viewers and node.cmap.value}
+    running = {
+        running_version(node) for node in facts.responding_nodes if node.name in part.viewers and node.cmap.value
+    }
     return running != {version}
 
 
 def _view(facts: ClusterFacts, part: Partition | None) -> QuorumStatus | None:
     if part is None:
         return None
-    return next(node.quorum.value for node in facts.seen if node.name == part.viewers[0])
+    return next(node.quorum.value for node in facts.responding_nodes if node.name == part.viewers[0])
 
 
 def _describe(part: Partition, membership: Membership) -> str:

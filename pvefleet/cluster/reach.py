@@ -100,7 +100,7 @@ def answers(error: Unreachable) -> bool:
 
 def _guests(facts: ClusterFacts, node: NodeFacts) -> list[str]:
     """Say which guests belong to a node that was not read, by any other node's copy of the guest list."""
-    for other in facts.seen:
+    for other in facts.responding_nodes:
         owned = other.guests_owned.value
         if owned is not None:
             mine = [f"{guest.vmid} ({guest.type})" for guest in owned.guests if guest.node == node.pve_name]

@@ -27,7 +27,7 @@ def listed(facts: ClusterFacts, name: str) -> bool:
 
 def guests_of(facts: ClusterFacts, pve_name: str) -> tuple[tuple[int, str], ...]:
     """Return number and type of the guests whose configuration stands in a node's directory."""
-    quorate_first = sorted(facts.seen, key=quorate, reverse=True)
+    quorate_first = sorted(facts.responding_nodes, key=quorate, reverse=True)
     owned = next((node.guests_owned.value for node in quorate_first if node.guests_owned.value), None)
     return tuple((guest.vmid, guest.type) for guest in owned.guests if guest.node == pve_name) if owned else ()
 
@@ -35,7 +35,7 @@ def guests_of(facts: ClusterFacts, pve_name: str) -> tuple[tuple[int, str], ...]
 def address(facts: ClusterFacts, name: str) -> str:
     """Return where the other nodes reach a node: by their cluster file system, else by its first link; or empty."""
     pve_name = next((node.pve_name for node in facts.nodes if node.name == name), name)
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         known = node.members.value.nodes if node.members.value else ()
         found = next((one.ip for one in known if one.name == pve_name and one.ip), None)
         if found:
@@ -97,14 +97,14 @@ def empty(facts: ClusterFacts, *, node: str, pve_name: str) -> Verdict:
 def out(facts: ClusterFacts, *, names: Collection[str]) -> Verdict:
     """Can none of these nodes act as a member? It is proven down, or has never had the cluster's files."""
     by_name = {node.name: node for node in facts.nodes}
-    doubtful = [name for name in names if not (by_name[name].read and in_no_cluster(by_name[name]))]
+    doubtful = [name for name in names if not (by_name[name].responded and in_no_cluster(by_name[name]))]
     return expected.absent_proven(facts, names=doubtful)
 
 
 def off_or_out(facts: ClusterFacts, *, node: str) -> Verdict:
     """Is the node proven down? Once it has left the nodelist nobody looks for it any more."""
     verdict = out(facts, names=(node,)) if listed(facts, node) else MET
-    answers = any(one.name == node and one.read for one in facts.nodes)
+    answers = any(one.name == node and one.responded for one in facts.nodes)
     return unmet(f"{node} is still running") if answers and not verdict.met else verdict
 
 
@@ -148,7 +148,7 @@ def whole_cluster(facts: ClusterFacts, *, names: Collection[str]) -> Verdict:
     others = [peer.name for peer in membership(facts).peers if peer.name not in names]
     if others:
         return unmet(f"Proxmox VE requires all nodes to be online for this step, but {others[0]} is offline")
-    return cluster_health.members_whole(among(facts, names))
+    return cluster_health.all_nodes_are_members(among(facts, names))
 
 
 def no_device(facts: ClusterFacts, *, staying: Collection[str]) -> Verdict:

@@ -47,7 +47,7 @@ def common(
     findings = tuple(findings)
     findings += () if complete else tuple(timeout_findings(facts, findings))
     found = by_severity(_not_kept_once((*_not_recorded(facts), *adjust_for_overload(facts, findings))))
-    read = len(facts.seen) if read is None else read
+    read = len(facts.responding_nodes) if read is None else read
     return {
         "cluster": cluster_name(facts),
         "taken_at": facts.taken_at,

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.fingerprint import Whose, judge
-from pvefleet.core.words import span
+from pvefleet.core.formatting import span
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.held_run import HeldRun
 from pvefleet.findings.runs import CHANGE_AT_WORK, CHANGE_NOT_OVER, LEASE_LEFT
@@ -22,7 +22,7 @@ _BETWEEN = 60.0
 def run_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield one finding for each change that holds a node's lease. *facts* hold RUNS, else there is nothing to say."""
     held: dict[str, dict[str, HeldRun]] = {}
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         one = node.held_run.value if node.held_run else None
         if one is not None:
             held.setdefault(one.run, {})[node.name] = one
@@ -49,11 +49,11 @@ def _judged(facts: ClusterFacts, run: str, copies: Mapping[str, HeldRun]) -> Fin
 
 def _left(facts: ClusterFacts, known: HeldRun, copies: Mapping[str, HeldRun]) -> str:
     """Return why nobody needs the lease any more, a clause; empty where the run may go on."""
-    said = {node.name: node.fingerprint for node in facts.seen if node.name in copies}
+    said = {node.name: node.fingerprint for node in facts.responding_nodes if node.name in copies}
     if judge(known.cluster, said, list(copies)).whose is Whose.ANOTHER:
         return "belongs to another cluster"
     if not known.procedure:
         return "was never started"
-    asked = {node.name for node in facts.seen if node.held_run and node.held_run.problem is None}
+    asked = {node.name for node in facts.responding_nodes if node.held_run and node.held_run.problem is None}
     # All that take part hold the lease until the end, and give it up together.
     return "has already finished" if asked.intersection(known.nodes) - copies.keys() else ""

@@ -33,7 +33,7 @@ def host_key_findings(node: NodeFacts) -> Iterator[Finding]:
 
 def strangers(facts: ClusterFacts, targets: Collection[str]) -> Iterator[Finding]:
     """Yield which of the nodes that copies or guests are to go to would be taken for a stranger on the way."""
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         if node.name in targets:
             yield from host_key_findings(node)
 

@@ -44,7 +44,9 @@ def members(facts: ClusterFacts) -> ClusterFacts:
     """
     record = cluster_conf(facts)
     names = {node.name for node in record.conf.nodes} if record else set()
-    inside = tuple(node for node in facts.nodes if node.pve_name in names and not (node.read and in_no_cluster(node)))
+    inside = tuple(
+        node for node in facts.nodes if node.pve_name in names and not (node.responded and in_no_cluster(node))
+    )
     return replace(facts, nodes=inside)
 
 
@@ -54,7 +56,9 @@ def without_newcomers(facts: ClusterFacts, *, but: Collection[str] = ()) -> Clus
     One that any corosync.conf names stays, whoever has that file: it was removed, or is cut off, or is another's. Those
     called *but* in hosts.toml stay all the same.
     """
-    files = [file for node in facts.seen for file in (node.conf_cluster_file.value, node.conf_running_file.value)]
+    files = [
+        file for node in facts.responding_nodes for file in (node.conf_cluster_file.value, node.conf_running_file.value)
+    ]
     named = {node.name for file in files if file is not None for node in file.conf.nodes}
     stay = tuple(node for node in facts.nodes if node.pve_name in named or node.name in but)
     return replace(facts, nodes=stay) if named else facts
@@ -70,7 +74,7 @@ def standing(facts: ClusterFacts, name: str) -> Standing:
     node = next(one for one in facts.nodes if one.name == name)
     record = cluster_conf(facts)
     listed = record is not None and any(one.name == node.pve_name for one in record.conf.nodes)
-    if not node.read:
+    if not node.responded:
         seen = listed and bool(membership(members(facts)).seen_by(name))
         return Standing.MEMBER if seen else Standing.AWAY if listed else Standing.UNREAD
     if in_no_cluster(node):

@@ -202,7 +202,9 @@ def cluster_timers(facts: ClusterFacts) -> Timers | None:
 
     None where neither was read: then nothing that needs a time limit may start.
     """
-    longest = slowest(found for node in facts.seen if node.cmap.value and (found := running(node.cmap.value)))
+    longest = slowest(
+        found for node in facts.responding_nodes if node.cmap.value and (found := running(node.cmap.value))
+    )
     if longest is not None:
         return timers(longest)
     record = conf_of_record(facts)

@@ -27,7 +27,7 @@ _GUEST_LIST = "guests_owned"
 def timeout_findings(facts: ClusterFacts, findings: Sequence[Finding]) -> Iterator[Finding]:
     """Yield a finding for each source that timed out, unless *findings* already report it or its cause."""
     reported, causes = set(findings), {(finding.code, finding.subject) for finding in findings}
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         explained = list(observations_at(node, FROM_COROSYNC)) if (COROSYNC_SILENT, node.name) in causes else []
         explained += [node.pmxcfs] if (PMXCFS_HANGS, node.name) in causes else []
         timed_out = (seen for seen in observations_in(node) if seen.kind is ProblemKind.TIMED_OUT)
@@ -53,7 +53,7 @@ def plan_findings(
         required: attributes of :class:`NodeFacts` without which the plan may be wrong. The operator can accept that.
         for_safety: the same, where the plan could lose data. That cannot be accepted.
     """
-    uses_guests = any(node.guests or node.ha or node.replication for node in facts.seen)
+    uses_guests = any(node.guests or node.ha or node.replication for node in facts.responding_nodes)
     blocking: set[Finding] = set()
     for path in dict.fromkeys((*for_safety, *required, *_SHARED, *([_GUEST_LIST] if uses_guests else []))):
         if unread := _unread(facts, path):
@@ -66,7 +66,7 @@ def plan_findings(
 
 def _unread(facts: ClusterFacts, path: str) -> list[tuple[NodeFacts, Seen[Any]]]:
     """Return the observations at *path* that timed out; none for a shared file that some node has delivered."""
-    found = [(node, seen) for node in facts.seen for seen in observations_at(node, (path,))]
+    found = [(node, seen) for node in facts.responding_nodes for seen in observations_at(node, (path,))]
     if path in (*_SHARED, _GUEST_LIST) and any(seen.problem is None for _, seen in found):
         return []
     return [(node, seen) for node, seen in found if _timed_out(node, seen)]

@@ -17,7 +17,7 @@ from pvefleet.cluster.black_box import last_seen_guests
 from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import listed
+from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.replication import POWER_ON_OVERWRITES_DATA
 
@@ -79,7 +79,7 @@ def power_on_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding for each offline node whose return would overwrite unreplicated data."""
     members = membership(facts)
     for node in facts.nodes:
-        if node.read or members.seen_by(node.name):
+        if node.responded or members.seen_by(node.name):
             continue
         guests = [
             guest
@@ -142,7 +142,7 @@ def _priority(rule: HaGroup | HaRule, node: str) -> int:
 
 def _jobs_and_owners(facts: ClusterFacts) -> tuple[tuple[ReplicationJob, ...], dict[int, str]]:
     """Return the jobs and each guest's owner, as the quorate nodes report them."""
-    quorate = [node for node in facts.seen if node.quorum.value and node.quorum.value.quorate]
+    quorate = [node for node in facts.responding_nodes if node.quorum.value and node.quorum.value.quorate]
     file = next(
         (node.replication.jobs.value for node in quorate if node.replication and node.replication.jobs.value), None
     )

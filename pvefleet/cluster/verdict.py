@@ -17,8 +17,8 @@ class Verdict:
         why: what was seen instead, one clause an operator understands; where it holds, empty or how soon it did.
         final: will it not hold however long one waits? A native task that has failed is such a thing.
         undone: has what was tried come to nothing, and left nothing behind?
-        passes: is the reason one that passes, so that it may be tried again?
-        twice: does it take two looks to be sure? One is not of one moment: it may show the end of a task, and not what
+        transient: is the reason one that passes, so that it may be tried again?
+        needs_second_poll: does it take two looks to be sure? One is not of one moment: it may show the end of a task, and not what
             came of it right then.
     """
 
@@ -26,8 +26,8 @@ class Verdict:
     why: str = ""
     final: bool = False
     undone: bool = False
-    passes: bool = False
-    twice: bool = False
+    transient: bool = False
+    needs_second_poll: bool = False
 
 
 MET = Verdict(True)
@@ -42,9 +42,9 @@ def unmet(why: str) -> Verdict:
     return Verdict(False, why)
 
 
-def lost(why: str, *, undone: bool = False, passes: bool = False) -> Verdict:
+def failed_permanently(why: str, *, undone: bool = False, transient: bool = False) -> Verdict:
     """Return the verdict of a check that does not hold and will not: nobody needs to wait for it."""
-    return Verdict(False, why, final=True, undone=undone, passes=passes)
+    return Verdict(False, why, final=True, undone=undone, transient=transient)
 
 
 def first_unmet(checks: tuple[Check, ...], facts: ClusterFacts) -> Verdict:

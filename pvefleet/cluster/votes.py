@@ -14,7 +14,7 @@ from pvefleet.cluster.ha_view import ha_view
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import count
+from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.totem import (
     DIFFERENT_MEMBERS_SEEN,
@@ -124,7 +124,7 @@ def stop_findings(facts: ClusterFacts, node: str) -> Iterator[Finding]:
     unseen += [one.name for one in members.peers if not one.listed]
     for name in unseen:
         yield VOTES_NOT_SEEN.finding(name, f"the quorum status (vote count) of {name} could not be read")
-    views = [(one, one.quorum.value) for one in facts.seen if one.quorum.value is not None]
+    views = [(one, one.quorum.value) for one in facts.responding_nodes if one.quorum.value is not None]
     if len({frozenset(member.nodeid for member in status.members) for _, status in views}) > 1:
         parts = [
             f"{', '.join(part.viewers)}: {', '.join(members.name_of(one) for one in sorted(part.members))}"

@@ -121,7 +121,9 @@ def _note(node: NodeFacts) -> str:
 
 
 def _timer_rows(facts: ClusterFacts, conf: CorosyncConf | None) -> Iterator[TimerRow]:
-    runs = {node.name: found for node in facts.seen if node.cmap.value and (found := running(node.cmap.value))}
+    runs = {
+        node.name: found for node in facts.responding_nodes if node.cmap.value and (found := running(node.cmap.value))
+    }
     should = _or_none(lambda: configured(conf)) if conf else None
     known = should or slowest(runs.values())
     if known is None:
@@ -193,7 +195,7 @@ def _findings(
 
 def _contents(facts: ClusterFacts) -> Iterator[Finding]:
     digests: dict[int, dict[str, list[str]]] = {}
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         for seen in (node.conf_cluster_file, node.conf_running_file):
             if seen.value is not None:
                 where = digests.setdefault(seen.value.conf.config_version, {})
@@ -207,7 +209,7 @@ def _contents(facts: ClusterFacts) -> Iterator[Finding]:
 
 def _refused(facts: ClusterFacts) -> Iterator[Finding]:
     said: dict[tuple[str, ...], list[str]] = {}
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         if _reload(node) is Reload.REFUSED and node.cmap.value is not None:
             reason = node.cmap.value.get("config.reload_error_message")
             status = f"config.reload_status is {node.cmap.value.get('config.reload_status')}"
@@ -220,7 +222,7 @@ def _drift(facts: ClusterFacts, drift: tuple[DriftRow, ...]) -> Iterator[Finding
     """Yield differences that no difference of versions explains: those are findings of the files."""
     behind = {
         node.name
-        for node in facts.seen
+        for node in facts.responding_nodes
         if node.conf_running_file.value and node.conf_running_file.value.conf.config_version != running_version(node)
     }
     for waits, kind, what in (
@@ -261,7 +263,7 @@ def _said(value: str | None) -> str:
 def _timers(facts: ClusterFacts, members: Membership, conf: CorosyncConf) -> Iterator[Finding]:
     subject = facts.cluster or conf.cluster_name
     yield from unreadable(conf, subject)
-    used = any(node.ha for node in facts.seen) and ha_view(facts, members).used
+    used = any(node.ha for node in facts.responding_nodes) and ha_view(facts, members).used
     yield from judged_timers(conf, subject, len(conf.nodes), used, one_more=False)
 
 

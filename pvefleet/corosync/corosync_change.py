@@ -37,7 +37,7 @@ def leftover_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 def versions(facts: ClusterFacts) -> dict[str, str]:
     """Return each node's version of corosync, where it was read. *facts* hold HEALTH."""
-    seen = {node.name: node.health.corosync_version.value for node in facts.seen if node.health}
+    seen = {node.name: node.health.corosync_version.value for node in facts.responding_nodes if node.health}
     return {name: version for name, version in seen.items() if version}
 
 
@@ -133,7 +133,7 @@ def written(facts: ClusterFacts, *, digests: Collection[str], put_back: str = ""
 
     *put_back* is the SHA-256 of what the fallback writes; empty where it makes no difference.
     """
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         record = node.conf_cluster_file.value
         if record is None:
             return unmet(f"/etc/pve/corosync.conf on {node.name} could not be read")
@@ -148,7 +148,7 @@ def written(facts: ClusterFacts, *, digests: Collection[str], put_back: str = ""
             return unmet(
                 f"/etc/pve/corosync.conf on {node.name} does not have the expected content (version {version})"
             )
-    return MET if facts.seen else unmet("no node could be read")
+    return MET if facts.responding_nodes else unmet("no node could be read")
 
 
 def runs_version(facts: ClusterFacts, *, version: int) -> Verdict:

@@ -92,7 +92,7 @@ def drift_rows(facts: ClusterFacts) -> tuple[DriftRow, ...]:
         return ()
     wanted = flat(record.conf)
     rows: dict[tuple[str, Waits, str | None, str | None, str | None], list[str]] = {}
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         for key, waits, local, now in _of_node(node, wanted):
             rows.setdefault((key, waits, wanted.get(key), local, now), []).append(node.name)
     return tuple(DriftRow(key, waits, tuple(nodes), *values) for (key, waits, *values), nodes in rows.items())

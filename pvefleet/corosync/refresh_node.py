@@ -54,7 +54,7 @@ sync /etc/corosync
 def conf_of_others(facts: ClusterFacts, *, node: str) -> ConfFile | None:
     """Return the corosync.conf that all other nodes with quorum have in both files and run; None where they do not."""
     found: dict[str, ConfFile] = {}
-    for one in facts.seen:
+    for one in facts.responding_nodes:
         record, local, cmap = one.conf_cluster_file.value, one.conf_running_file.value, one.cmap.value
         if one.name == node or one.quorum.value is None or not one.quorum.value.quorate:
             continue
@@ -98,7 +98,7 @@ def back(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
     if not seen.quorum.value.quorate:
         return unmet(f"{node} is not quorate")
     mine = seen.quorum.value.nodeid
-    for one in facts.seen:
+    for one in facts.responding_nodes:
         view = one.quorum.value
         if view is not None and view.quorate and mine not in {member.nodeid for member in view.members}:
             return unmet(f"{node} is not in the corosync membership of {one.name}")
@@ -139,7 +139,7 @@ class RefreshNode(Procedure[Premise]):
         return f"bring {self.node} back into the cluster"
 
     @property
-    def idle(self) -> str:
+    def nothing_to_do_reason(self) -> str:
         """Why nothing has to be done, where there is no step."""
         return f"{self.node} is already a member and has the cluster's corosync.conf"
 
@@ -159,7 +159,11 @@ class RefreshNode(Procedure[Premise]):
         if seen is None or not any(one.name == seen.pve_name for one in others.conf.nodes):
             yield NODE_NOT_IN_CLUSTER_ANY_MORE.finding(node, f"the cluster's corosync.conf does not list {node}")
             return
-        keys = {one.name: one.health.authkey.value for one in facts.seen if one.health and one.health.authkey.value}
+        keys = {
+            one.name: one.health.authkey.value
+            for one in facts.responding_nodes
+            if one.health and one.health.authkey.value
+        }
         theirs = {name: key for name, key in keys.items() if name != node}
         if keys.get(node) not in theirs.values():
             evidence = [f"{name} {key[:12]}…" for name, key in keys.items()]
@@ -207,7 +211,7 @@ class RefreshNode(Procedure[Premise]):
                     gate=(others,),
                     act=(put,),
                     done=(has_it,),
-                    within=_LOOK,
+                    timeout=_LOOK,
                 ),
                 Step(
                     id=f"start/{node}",
@@ -228,8 +232,8 @@ class RefreshNode(Procedure[Premise]):
                     done=(partial(back, node=node, digest=wanted),),
                     settled=(partial(cluster_health.pmxcfs_writable, node=node),),
                     steady=cluster_health.ring_ids,
-                    within=premise.timers.restart + premise.timers.rejoin,
-                    hold=_HOLD,
+                    timeout=premise.timers.restart + premise.timers.rejoin,
+                    stable_for=_HOLD,
                 ),
             )
         )

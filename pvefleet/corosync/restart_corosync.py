@@ -18,7 +18,7 @@ from pvefleet.cluster.totem import Timers
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import listed, named
+from pvefleet.core.formatting import listed, named
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
@@ -56,7 +56,7 @@ def migrating(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
     At its end a migration moves the guest's configuration, and a node whose corosync restarts takes no writes for some
     seconds. That matters on the target as well, but the list of tasks names the source alone.
     """
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         seen = node.ha.moving if node.ha else None
         if seen is None or (seen.problem and seen.kind is not ProblemKind.ABSENT):
             yield node.name, f"could not determine whether guests are being migrated from {node.name}"
@@ -101,7 +101,7 @@ def watchdog_lets(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) ->
         return unmet(cluster_health.watchdog_said(facts, node))
     if cluster_health.link_count(facts) < _SAFE_LINKS:
         return unmet(f"{cluster_health.watchdog_said(facts, node)}, and the cluster has only one corosync link")
-    return cluster_health.links_whole(facts)
+    return cluster_health.all_links_connected(facts)
 
 
 @dataclass(frozen=True, slots=True)
@@ -196,10 +196,10 @@ class RestartCorosync(Procedure[Premise]):
             title=f"restart corosync on {node}",
             reads=self.reads,
             # The look that found the cluster well for its time after one node is the one before the next node's turn.
-            recent=node != premise.order[0],
+            allow_cached_facts=node != premise.order[0],
             gate=(
-                cluster_health.members_whole,
-                cluster_health.links_whole,
+                cluster_health.all_nodes_are_members,
+                cluster_health.all_links_connected,
                 cluster_health.one_config,
                 cluster_health.confs_accepted,
                 partial(cluster_health.key_shared, node=node),
@@ -212,14 +212,14 @@ class RestartCorosync(Procedure[Premise]):
             act=(Command(node, ("systemctl", "restart", "corosync"), timeout=seconds),),
             done=(partial(cluster_health.restarted, node=node, since=premise.started[node]),),
             settled=(
-                cluster_health.members_whole,
-                cluster_health.links_whole,
+                cluster_health.all_nodes_are_members,
+                cluster_health.all_links_connected,
                 cluster_health.one_config,
                 *(partial(cluster_health.pmxcfs_writable, node=name) for name in premise.order),
                 cluster_health.ha_settled,
                 *((qdevice.votes_everywhere,) if premise.device else ()),
             ),
             steady=cluster_health.ring_ids,
-            within=within,
-            hold=max(_LEAST_HOLD, 2 * (timers.worst_case - timers.token)),
+            timeout=within,
+            stable_for=max(_LEAST_HOLD, 2 * (timers.worst_case - timers.token)),
         )

@@ -120,8 +120,8 @@ def _reload(premise: writing.Premise, version: int) -> Step:
     """Return the reload that changes nothing but the link timers: every member takes part, whoever asks for it."""
     timers = premise.timers
     gate = (
-        cluster_health.members_whole,
-        cluster_health.links_whole,
+        cluster_health.all_nodes_are_members,
+        cluster_health.all_links_connected,
         cluster_health.one_config,
         corosync_change.everyone_writes,
         cluster_health.ha_settled,
@@ -132,17 +132,17 @@ def _reload(premise: writing.Premise, version: int) -> Step:
         title="reload corosync again to adjust the link timers to the new token timeout",
         reads=frozenset({Section.COROSYNC, Section.SETTINGS, Section.HA}),
         gate=gate,
-        patience=timers.link_return,
+        gate_timeout=timers.link_return,
         act=reload,
         remedy=Remedy("reload corosync again, because a node still has the old link timers", gate, reload),
         done=(links_follow,),
         settled=(
-            cluster_health.links_whole,
-            cluster_health.members_whole,
+            cluster_health.all_links_connected,
+            cluster_health.all_nodes_are_members,
             cluster_health.one_config,
             corosync_change.everyone_writes,
         ),
         steady=cluster_health.ring_ids,
-        within=timers.reload + timers.link_return,
-        hold=timers.link_loss,
+        timeout=timers.reload + timers.link_return,
+        stable_for=timers.link_loss,
     )

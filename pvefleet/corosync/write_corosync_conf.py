@@ -121,7 +121,7 @@ def premise(facts: ClusterFacts, edits: Sequence[ConfEdit], *, disarms: bool = F
 def versions_seen(facts: ClusterFacts) -> tuple[int, ...]:
     """Return every config_version that a node has in a file or runs."""
     found = []
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         for copy in (node.conf_running_file.value, node.conf_cluster_file.value):
             if copy is not None:
                 found.append(copy.conf.config_version)
@@ -236,7 +236,7 @@ class _Edit:
             settled=(
                 partial(corosync_change.links_up, links=links),
                 partial(corosync_change.runs_version, version=version),
-                cluster_health.members_whole,
+                cluster_health.all_nodes_are_members,
                 corosync_change.everyone_writes,
                 cluster_health.ha_settled,
             ),
@@ -253,7 +253,7 @@ class _Edit:
             "cancel",
             title=f"cancel the rollback timer for corosync.conf version {version} on all nodes",
             gate=(
-                cluster_health.members_whole,
+                cluster_health.all_nodes_are_members,
                 cluster_health.one_config,
                 corosync_change.everyone_writes,
                 _links_of_record,
@@ -278,7 +278,7 @@ class _Edit:
             done=(partial(corosync_change.written, digests=same),),
             settled=(
                 partial(corosync_change.links_up, links=link_numbers(self.back)),
-                cluster_health.members_whole,
+                cluster_health.all_nodes_are_members,
                 cluster_health.one_config,
             ),
             steady=cluster_health.ring_ids,
@@ -294,7 +294,7 @@ class _Edit:
             gate=(
                 partial(corosync_change.written, digests=(content,)),
                 partial(_reload_was_missed, version=version),
-                cluster_health.members_whole,
+                cluster_health.all_nodes_are_members,
                 corosync_change.everyone_writes,
                 *gate,
             ),
@@ -314,7 +314,7 @@ class _Edit:
         """Return what must hold right before anything changes; *links* are those that there will be."""
         staying = tuple(one for one in link_numbers(self.back) if one in links)
         checks: tuple[Check, ...] = (
-            cluster_health.members_whole,
+            cluster_health.all_nodes_are_members,
             cluster_health.one_config,
             partial(corosync_change.written, digests=(self.base,), put_back=digest(self.edit.revert)),
             partial(corosync_change.links_up, links=staying),
@@ -335,7 +335,7 @@ def reload_command(node: str) -> Command:
 
 def _reload_was_missed(facts: ClusterFacts, *, version: int) -> Verdict:
     """Check that a node is seen to run a configuration older than *version*."""
-    running = (node.cmap.value.int("totem.config_version") for node in facts.seen if node.cmap.value)
+    running = (node.cmap.value.int("totem.config_version") for node in facts.responding_nodes if node.cmap.value)
     missed = any(found is not None and found < version for found in running)
     return MET if missed else unmet(f"no node reports a corosync config version older than {version}")
 

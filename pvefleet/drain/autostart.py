@@ -16,7 +16,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.status import GuestState
 from pvefleet.cluster.verdict import MET, Verdict, unmet
-from pvefleet.core.words import listed
+from pvefleet.core.formatting import listed
 from pvefleet.drain.guest_verdicts import OFF
 from pvefleet.drain.startup_order import SiteGuest
 from pvefleet.engine.procedure import Command, Step
@@ -91,7 +91,7 @@ def clear_step(guests: Sequence[SiteGuest]) -> Step:
         for guest in guests
     )
     step = _step("onboot/clear", "clear", guests, commands, onboot=False)
-    return replace(step, undo=restore_step(guests), standing=True)
+    return replace(step, undo=restore_step(guests), temporary=True)
 
 
 def restore_step(guests: Sequence[SiteGuest]) -> Step:
@@ -115,10 +115,10 @@ def _step(id: str, verb: str, guests: Sequence[SiteGuest], commands: tuple[Comma
         title=f"{verb} onboot of {listed(names)}, which HA keeps stopped",
         reads=frozenset({Section.GUEST_CONFIGS}),
         gate=(),
-        apart=True,
+        parallel=True,
         act=commands,
         done=(partial(_has_onboot, vmids=tuple(guest.vmid for guest in guests), onboot=onboot),),
-        within=_COMMAND_TIMEOUT,
+        timeout=_COMMAND_TIMEOUT,
     )
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import count
+from pvefleet.core.formatting import count
 from pvefleet.drain.guest_verdicts import GuestVerdicts, Wish
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.takeover import numbers

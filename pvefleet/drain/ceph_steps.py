@@ -89,7 +89,7 @@ def around(steps: Iterable[Step], ceph: CephBefore | None, *, by: str) -> tuple[
     if ceph is None or ceph.noout:
         return tuple(steps)
     off = release_step(ceph.through)
-    return (replace(noout_step(ceph.through, by=by), until=off.id, undo=None, standing=False), *steps, off)
+    return (replace(noout_step(ceph.through, by=by), restored_by=off.id, undo=None, temporary=False), *steps, off)
 
 
 def noout_step(through: Sequence[str], *, by: str) -> Step:
@@ -107,9 +107,9 @@ def noout_step(through: Sequence[str], *, by: str) -> Step:
             Command(through[0], ("ceph", "osd", "set", ceph_health.NOOUT), _SECONDS),
         ),
         done=(ceph_health.noout_set,),
-        within=_WITHIN,
+        timeout=_WITHIN,
         undo=release_step(through),
-        standing=True,
+        temporary=True,
     )
 
 
@@ -122,7 +122,7 @@ def noout_of(node: str, other: str, *, by: str, accepted: Collection[str] = ()) 
     """
     step = noout_step((node,), by=by)
     done = partial(_held_for, node=node, accepted=frozenset(accepted))
-    return replace(step, done=(done,), undo=release_step(tuple(dict.fromkeys((node, other)))), mends=True)
+    return replace(step, done=(done,), undo=release_step(tuple(dict.fromkeys((node, other)))), is_cleanup=True)
 
 
 def release_step(through: Sequence[str]) -> Step:
@@ -135,14 +135,14 @@ def release_step(through: Sequence[str]) -> Step:
         title="unset the Ceph noout flag",
         reads=BACK_READS,
         gate=(ceph_health.answers,),
-        apart=True,
+        parallel=True,
         act=tuple(
             Command(node, argv, _SECONDS)
             for node in through
             for argv in (("ceph", "osd", "unset", ceph_health.NOOUT), ("ceph", "config-key", "rm", NOOUT_KEY))
         ),
         done=(ceph_health.noout_not_ours,),
-        within=_WITHIN,
+        timeout=_WITHIN,
     )
 
 
@@ -153,7 +153,7 @@ def left(facts: ClusterFacts) -> tuple[str, ...]:
 
 def release_when_well(through: Sequence[str]) -> Step:
     """Return the step that takes it back once nodes are on again: it waits until Ceph is well."""
-    return replace(release_step(through), gate=(ceph_health.well,), patience=_PATIENCE)
+    return replace(release_step(through), gate=(ceph_health.well,), gate_timeout=_PATIENCE)
 
 
 def may_go(node: str, *, accepted: Collection[str] = ()) -> tuple[Check, ...]:
@@ -196,14 +196,14 @@ def recovery(ceph: CephBefore | None, node: str, boots: Mapping[str, str]) -> It
         gate=(),
         act=(),
         done=(partial(recovered, following=following),),
-        within=_RECOVERY,
+        timeout=_RECOVERY,
     )
 
 
 def recovered(facts: ClusterFacts, *, following: tuple[str, str] | None) -> Verdict:
     """Is all data of Ceph whole, or has the next node gone down since it was?"""
     if following is not None:
-        seen = next((one.machine.value for one in facts.seen if one.name == following[0]), None)
+        seen = next((one.machine.value for one in facts.responding_nodes if one.name == following[0]), None)
         if seen is None or seen.boot_id != following[1]:
             return MET
     return ceph_health.data_whole(facts)

@@ -6,7 +6,7 @@ from parsers.manager_status import ServiceStatus
 from pvefleet.cluster.ha_status import Maintenance
 from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, lost, unmet
+from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover import takeover
 from pvefleet.guests.guest_inventory import CONSOLES, guest_inventory
@@ -43,7 +43,7 @@ def left_by_ha(facts: ClusterFacts, *, node: str) -> Verdict:
     """
     view = ha_view(facts, membership(facts))
     if view.manager is not None and node not in view.manager.maintenance_requested:
-        return lost(f"maintenance mode on {node} was disabled outside this run")
+        return failed_permanently(f"maintenance mode on {node} was disabled outside this run")
     active = active_on(view, node)
     if active:
         more = f" and {len(active) - _MOST_NAMED} more" if len(active) > _MOST_NAMED else ""
@@ -108,7 +108,7 @@ def holds_or_left(facts: ClusterFacts, *, checks: tuple[Check, ...], node: str, 
 
 def nothing_runs(facts: ClusterFacts, *, node: str) -> Verdict:
     """Is it seen that no guest runs on the node, and that no task works there?"""
-    seen = next((one for one in facts.seen if one.name == node), None)
+    seen = next((one for one in facts.responding_nodes if one.name == node), None)
     running = seen.guest_processes.value if seen and seen.guest_processes else None
     tasks = seen.marks.tasks.value if seen and seen.marks else None
     if running is None or tasks is None:

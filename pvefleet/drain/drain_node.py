@@ -87,7 +87,7 @@ class Drain(Procedure[Emptied]):
         """Return where the guests are that were migrated."""
         return tuple(map(row_of, premise.migrations))
 
-    def told(self, premise: Emptied) -> tuple[str, ...]:
+    def follow_up_notes(self, premise: Emptied) -> tuple[str, ...]:
         """Return how it ends, and what does not come back by itself."""
         media = (f"qm set {one.vmid} --{one.drive} {one.name},media=cdrom" for one in premise.media)
         return (

@@ -47,7 +47,7 @@ def findings(
         yield REBOOT_COSTS_QUORUM.finding(subject, "while one of the two nodes is down, the other node is not quorate")
     else:
         yield from dict.fromkeys(finding for node in nodes for finding in votes.stop_findings(facts, node))
-    for node in (one for one in facts.seen if one.name in nodes):
+    for node in (one for one in facts.responding_nodes if one.name in nodes):
         if node.machine.value and node.machine.value.hostname == here:
             yield STANDS_ON_NODE.finding(node.name, f"cannot shut down {node.name}: this command is running on it")
     yield from ceph_steps.findings(facts, nodes)
@@ -83,7 +83,7 @@ def done_before(facts: ClusterFacts, *, checks: tuple[Check, ...], node: str, si
 
 def gone(facts: ClusterFacts, *, node: str) -> Verdict:
     """Does the node answer no more, and have the others formed without it?"""
-    if any(one.name == node for one in facts.seen):
+    if any(one.name == node for one in facts.responding_nodes):
         return unmet(f"{node} is still reachable")
     members = membership(facts)
     peer = members.by_name(node)

@@ -43,9 +43,9 @@ def maintenance_step(node: str, pve_name: str, through: str) -> Step:
         gate=(takes_orders, partial(cluster_health.pmxcfs_writable, node=through)),
         act=(_order(through, "enable", pve_name),),
         done=(partial(checks.in_maintenance, node=node),),
-        within=_TAKEN_UP,
+        timeout=_TAKEN_UP,
         undo=service_step(node, pve_name, through),
-        standing=True,
+        temporary=True,
     )
 
 
@@ -58,7 +58,7 @@ def service_step(node: str, pve_name: str, through: str) -> Step:
         gate=(takes_orders, partial(cluster_health.pmxcfs_writable, node=through)),
         act=(_order(through, "disable", pve_name),),
         done=(partial(checks.in_service, node=node),),
-        within=_TAKEN_UP,
+        timeout=_TAKEN_UP,
     )
 
 
@@ -71,7 +71,7 @@ def left_step(premise: Emptied) -> Step:
         gate=(),
         act=(),
         done=(partial(checks.left_by_ha, node=premise.node),),
-        within=premise.within,
+        timeout=premise.within,
     )
 
 
@@ -108,7 +108,7 @@ def _lane(migration: Migration, pve_names: Mapping[str, str], *, rests: bool = F
     )
     settled = (partial(_arrived_or_rolled_back, checks=move.settled, migration=migration),)
     move = replace(
-        move, gate=(*move.gate, *gate), gate_reads=move.gate_reads | _FITS, patience=_PATIENCE, settled=settled
+        move, gate=(*move.gate, *gate), gate_reads=move.gate_reads | _FITS, gate_timeout=_PATIENCE, settled=settled
     )
     return replace(lane, steps=(*before, move))
 
@@ -154,7 +154,7 @@ def eject_step(media: Sequence[Medium], node: str) -> Step:
             for one in media
         ),
         done=(partial(checks.holds_or_left, checks=(partial(_ejected, media=tuple(media)),), node=node, vmid=vmid),),
-        within=_TAKEN_UP,
+        timeout=_TAKEN_UP,
     )
 
 

@@ -16,8 +16,8 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.timers import cluster_timers
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import listed
 from pvefleet.drain import ceph_steps, checks, going_down, node_steps, stop_steps, update_packages
 from pvefleet.drain.ceph_steps import CephBefore
 from pvefleet.drain.emptying import READS, Emptied, can_be_emptied, drain_impact, emptied, plan_rows, verdicts_in_turn
@@ -98,7 +98,7 @@ class Reboot(Procedure[Premise]):
         return Wish(self.stop_rest, self.eject)
 
     @property
-    def dispensable(self) -> tuple[str, ...]:
+    def optional_for_undo(self) -> tuple[str, ...]:
         """The nodes: one that does not come back must not keep the others from giving the run up."""
         return self.nodes
 
@@ -159,7 +159,7 @@ class Reboot(Procedure[Premise]):
         return tuple(sorted(order, key=lambda node: self._stands_on(facts, node)))
 
     def _stands_on(self, facts: ClusterFacts, node: str) -> bool:
-        machine = next((one.machine.value for one in facts.seen if one.name == node), None)
+        machine = next((one.machine.value for one in facts.responding_nodes if one.name == node), None)
         return next_boot.asked_from(facts, node) or (machine is not None and machine.hostname == self.here)
 
     def _empty(self, turn: Turn) -> Iterator[Step]:
@@ -169,16 +169,16 @@ class Reboot(Procedure[Premise]):
         for number, step in enumerate(node_steps.emptying_steps(planned, rests=turn.rests)):
             maintenance = step.id == f"maintenance/{planned.node}"
             if maintenance:
-                adapted = replace(step, until=_service(turn).id, undo=None, standing=False)
+                adapted = replace(step, restored_by=_service(turn).id, undo=None, temporary=False)
             else:
                 # run.clean leaves guests where they are, but never leaves an HA resource ignored.
-                adapted = replace(_before_reboot(step, turn), standing=step.id.startswith("ignore/"))
+                adapted = replace(_before_reboot(step, turn), temporary=step.id.startswith("ignore/"))
             if maintenance or number == 0:
                 adapted = replace(
                     adapted,
                     gate=(*step.gate, capacity),
                     gate_reads=step.gate_reads | READS,
-                    patience=max(step.patience, _CAPACITY_TIMEOUT),
+                    gate_timeout=max(step.gate_timeout, _CAPACITY_TIMEOUT),
                 )
             yield adapted
 
@@ -186,7 +186,7 @@ class Reboot(Procedure[Premise]):
         one = turn.emptied
         if not turn.rests:
             # HA brings its guests back by itself: the next node has to wait for that.
-            yield replace(_service(turn), settled=(disarmed_ha.quiet,), within=one.within, hold=_HA_ROUND)
+            yield replace(_service(turn), settled=(disarmed_ha.quiet,), timeout=one.within, stable_for=_HA_ROUND)
         yield from (stop_steps.start_step(guest, one.node, one.through) for guest in one.stops)
         yield from (node_steps.home_step(migration, one.pve_names) for migration in one.migrations)
 
@@ -200,28 +200,28 @@ class Reboot(Procedure[Premise]):
             gate_reads=ceph_steps.READS | guest_state.READS | {Section.NEXT_BOOT},
             gate=(
                 partial(next_boot.watched, node=node),
-                cluster_health.members_whole,
-                cluster_health.links_whole,
+                cluster_health.all_nodes_are_members,
+                cluster_health.all_links_connected,
                 partial(going_down.spared, node=node, accepted=self.accepted),
                 partial(checks.left_by_ha, node=node),
                 partial(guest_state.guests_as_promised, promises=turn.emptied.promises),
                 partial(checks.nothing_runs, node=node),
                 *ceph_steps.may_go(node, accepted=self.accepted),
             ),
-            patience=turn.emptied.within,
+            gate_timeout=turn.emptied.within,
             act=(going_down.reboot(node),),
             done=(partial(going_down.booted_again, node=node, since=turn.boot),),
             settled=(
-                cluster_health.members_whole,
-                cluster_health.links_whole,
+                cluster_health.all_nodes_are_members,
+                cluster_health.all_links_connected,
                 partial(cluster_health.pmxcfs_writable, node=node),
                 cluster_health.ha_settled,
                 *((qdevice.votes_everywhere,) if premise.device else ()),
                 *ceph_steps.back(premise.ceph),
             ),
             steady=cluster_health.ring_ids,
-            within=_BOOT,
-            hold=premise.hold,
+            timeout=_BOOT,
+            stable_for=premise.hold,
         )
 
     def measured(self, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
@@ -242,7 +242,7 @@ class Reboot(Procedure[Premise]):
             )
         return notes, command
 
-    def instead(self, step: str) -> tuple[str, ...]:
+    def alternatives(self, step: str) -> tuple[str, ...]:
         """Return what to do about a node that does not come back, or was not upgraded."""
         verb, _, node = step.partition("/")
         if verb != "reboot":
@@ -296,7 +296,7 @@ def _with_lists(facts: ClusterFacts, turn: Turn) -> Turn:
 def turn_of(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Turn:
     """Return how *node* is emptied, and what tells its next boot from this one."""
     found = emptied(facts, node, verdicts)
-    machine = next((one.machine.value for one in facts.seen if one.name == node), None)
+    machine = next((one.machine.value for one in facts.responding_nodes if one.name == node), None)
     if machine is None:
         raise Refused(f"the boot ID of {node} could not be read")
     return Turn(found, machine.boot_id, checks.in_maintenance(facts, node=node).met)

@@ -18,8 +18,8 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.status import GuestState
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import count, listed
 from pvefleet.drain import autostart, ceph_steps, site_checks, site_steps
 from pvefleet.drain.ceph_steps import CephBefore
 from pvefleet.drain.guest_verdicts import SHUT_DOWN
@@ -109,7 +109,7 @@ class ShutdownCluster(Procedure[Premise]):
         """Return the same with numbers."""
         return f"shut down {count(len(premise.guests), 'guest')} and power off {count(len(premise.boots), 'node')}"
 
-    def asks(self, premise: Premise) -> str:
+    def confirmation_text(self, premise: Premise) -> str:
         """Return the cluster's name: nobody who is away can switch it on again."""
         return premise.cluster
 
@@ -122,7 +122,7 @@ class ShutdownCluster(Procedure[Premise]):
             f"powered off: {listed(tuple(premise.boots))}",
         )
 
-    def told(self, premise: Premise) -> tuple[str, ...]:
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
         """Return how it comes back."""
         first = f" (first the Ceph monitor nodes: {listed(premise.monitors)})" if premise.monitors else ""
         return (f"to start the cluster again, power on the nodes{first} and run: {self.next_command}",)
@@ -136,7 +136,7 @@ class ShutdownCluster(Procedure[Premise]):
         """Yield what speaks against it."""
         view = ha_view(facts, membership(facts))
         for node in facts.nodes:
-            if not node.read:
+            if not node.responded:
                 yield SITE_NODE_SILENT.finding(node.name, f"{node.name} is unreachable")
             tasks = node.marks.tasks.value if node.marks else None
             if busy := sorted({task.upid.type for task in tasks or () if task.upid.type not in CONSOLES}):
@@ -144,7 +144,7 @@ class ShutdownCluster(Procedure[Premise]):
         if view.manager and view.manager.disarm and view.manager.disarm.mode != "ignore":
             message = "HA is disarmed in freeze mode, so the HA guests cannot be shut down"
             yield SITE_HA_FROZEN.finding(facts.cluster or "cluster", message)
-        ceph = next((node.name for node in facts.seen if ceph_health.runs_on(facts, node.name)), "")
+        ceph = next((node.name for node in facts.responding_nodes if ceph_health.runs_on(facts, node.name)), "")
         if ceph and not (verdict := ceph_health.well(facts)).met:
             yield SITE_CEPH_UNWELL.finding((*ceph_health.monitor_nodes(facts), ceph)[0], verdict.why)
         for guest in _running(facts):
@@ -167,8 +167,8 @@ class ShutdownCluster(Procedure[Premise]):
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return what runs, and the order of the nodes."""
-        boots = {node.name: node.machine.value.boot_id for node in facts.seen if node.machine.value}
-        unknown = next((node.name for node in facts.seen if node.name not in boots), "")
+        boots = {node.name: node.machine.value.boot_id for node in facts.responding_nodes if node.machine.value}
+        unknown = next((node.name for node in facts.responding_nodes if node.name not in boots), "")
         if unknown or not boots:
             raise Refused(f"the boot ID could not be read on {unknown or 'any node'}")
         if not guest_inventory(facts).known:
@@ -195,11 +195,11 @@ class ShutdownCluster(Procedure[Premise]):
 
     def _standing(self, facts: ClusterFacts) -> str:
         """Return the node that this runs on, or nothing."""
-        hosts = {node.machine.value.hostname: node.name for node in facts.seen if node.machine.value}
+        hosts = {node.machine.value.hostname: node.name for node in facts.responding_nodes if node.machine.value}
         return hosts.get(self.here, "")
 
     @property
-    def dispensable(self) -> tuple[str, ...]:
+    def optional_for_undo(self) -> tuple[str, ...]:
         """All nodes: they go off one after another."""
         return self.nodes
 
@@ -223,7 +223,7 @@ class ShutdownCluster(Procedure[Premise]):
         if premise.through:
             back = disarmed_ha.arm_step(premise.through, starts=premise.services)
             step = _disarm_step(premise)
-            yield _until_off(replace(step, standing=True, undo=back), premise)
+            yield _until_off(replace(step, temporary=True, undo=back), premise)
 
     def _ceph(self, premise: Premise) -> Iterator[Step]:
         """Yield what Ceph is told, once nobody uses it any more."""

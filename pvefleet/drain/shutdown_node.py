@@ -50,7 +50,7 @@ class Shutdown(Procedure[Emptied]):
         return Wish(self.stop_rest, self.eject)
 
     @property
-    def dispensable(self) -> tuple[str, ...]:
+    def optional_for_undo(self) -> tuple[str, ...]:
         """The node: it is off in the end."""
         return (self.node,)
 
@@ -114,18 +114,18 @@ class Shutdown(Procedure[Emptied]):
             reads=frozenset({Section.HA, Section.GUESTS, Section.GUEST_MARKS}),
             gate_reads=ceph_steps.READS | guest_state.READS,
             gate=(
-                cluster_health.members_whole,
-                cluster_health.links_whole,
+                cluster_health.all_nodes_are_members,
+                cluster_health.all_links_connected,
                 partial(going_down.spared, node=self.node, accepted=self.accepted),
                 partial(checks.left_by_ha, node=self.node),
                 partial(guest_state.guests_as_promised, promises=premise.promises),
                 partial(checks.nothing_runs, node=self.node),
                 *ceph_steps.may_go(self.node, accepted=self.accepted),
             ),
-            patience=premise.within,
+            gate_timeout=premise.within,
             act=(going_down.power_off(self.node),),
             done=(partial(going_down.gone, node=self.node),),
-            within=_OFF,
+            timeout=_OFF,
         )
 
 

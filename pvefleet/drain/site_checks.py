@@ -12,8 +12,8 @@ from pvefleet.cluster import cluster_health
 from pvefleet.cluster.detached_tasks import task_on
 from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, lost, unmet
-from pvefleet.core.words import count, listed
+from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
+from pvefleet.core.formatting import count, listed
 from pvefleet.drain import checks
 from pvefleet.drain.startup_order import SiteGuest
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -59,7 +59,7 @@ def nothing_runs(facts: ClusterFacts, *, nodes: Collection[str], boots: Boots) -
 def watchdogs_released(facts: ClusterFacts) -> Verdict:
     """Does nobody hold a watchdog on any node that is there? Without quorum it resets its node, which is on again."""
     released = cluster_health.released_nodes(facts)
-    armed = next((node.name for node in facts.seen if node.name not in released), "")
+    armed = next((node.name for node in facts.responding_nodes if node.name not in released), "")
     return unmet(cluster_health.watchdog_said(facts, armed)) if armed else MET
 
 
@@ -81,7 +81,7 @@ def shut_down(facts: ClusterFacts, *, guests: Sequence[SiteGuest], boots: Boots)
             waiting.append(guest.vmid)
     if waiting:
         return unmet(f"{count(len(waiting), 'guest')} still running: {listed(waiting)}")
-    return lost("; ".join(failed)) if failed else MET
+    return failed_permanently("; ".join(failed)) if failed else MET
 
 
 def nobody_at_work(facts: ClusterFacts, *, guests: Sequence[SiteGuest]) -> Verdict:
@@ -121,7 +121,7 @@ def _running(facts: ClusterFacts, guests: Sequence[SiteGuest], key: str, *, stri
             waiting.append(guest.vmid)
     if waiting:
         return unmet(f"{count(len(waiting), 'guest')} not running yet: {listed(waiting)}")
-    return lost("; ".join(failed)) if failed and strict else MET
+    return failed_permanently("; ".join(failed)) if failed and strict else MET
 
 
 def start_task(guest: SiteGuest, key: str) -> str:
@@ -162,7 +162,7 @@ def together(facts: ClusterFacts, *, but: Collection[str] = ()) -> Verdict:
 
 
 def _node(facts: ClusterFacts, name: str) -> NodeFacts | None:
-    return next((one for one in facts.seen if one.name == name), None)
+    return next((one for one in facts.responding_nodes if one.name == name), None)
 
 
 def _runs(facts: ClusterFacts, guest: SiteGuest) -> bool | None:

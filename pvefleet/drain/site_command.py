@@ -11,8 +11,8 @@ from pvefleet.app.consent import consent, read_accepts
 from pvefleet.app.runs import resume_run
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.core.errors import PvefleetError, Refused, UsageError
+from pvefleet.core.formatting import duration, listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import duration, listed
 from pvefleet.drain import site_checks
 from pvefleet.drain.shutdown_cluster import Premise, ShutdownCluster
 from pvefleet.drain.start_cluster import StartCluster
@@ -124,7 +124,7 @@ def _wait(fleet: Fleet, away: Sequence[str], last: Recorded | None, seconds: flo
                 hint=f"to continue without {away[0]}, add --accept {SITE_NODE_SILENT}:{away[0]}=REASON",
             )
         environment.pause(_PAUSE)
-        there = {node.name for node in fleet.facts().seen}
+        there = {node.name for node in fleet.facts().responding_nodes}
         last = last or (last_shutdown(copies.look(site_of(fleet)).runs) if there else None)
         away = _missed([name for name in away if name not in there], last, options)
 
@@ -162,5 +162,5 @@ def _close(fleet: Fleet, run: KnownRun, before: Premise, options: ChangeOptions)
     if run.closed:
         return
     facts = fleet.facts()
-    if facts.seen and site_checks.went_off(facts, nodes=tuple(before.boots), boots=before.boots).met:
+    if facts.responding_nodes and site_checks.went_off(facts, nodes=tuple(before.boots), boots=before.boots).met:
         resume_run(fleet, run.header.id, replace(options, yes=True, accept=()))

@@ -8,7 +8,7 @@ from functools import partial
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.run import RunState
 from pvefleet.cluster.verdict import Check
-from pvefleet.core.words import count, listed
+from pvefleet.core.formatting import count, listed
 from pvefleet.drain import going_down, site_checks
 from pvefleet.drain.site_checks import Boots
 from pvefleet.drain.startup_order import SiteGuest, StartGroup
@@ -73,12 +73,12 @@ def shutdown_step(group: StartGroup, boots: Boots, *, force: bool, gate: Sequenc
         title=f"shut down {_shown(group)}",
         reads=GUEST_READS | {Section.HA},
         gate=(*gate, partial(site_checks.nobody_at_work, guests=guests)),
-        apart=True,
+        parallel=True,
         act=commands,
         done=(partial(site_checks.shut_down, guests=guests, boots=boots),),
-        within=_MARGIN + _turns(guests) * max(guest.startup.shutdown_timeout for guest in guests),
+        timeout=_MARGIN + _turns(guests) * max(guest.startup.shutdown_timeout for guest in guests),
         undo=start_step(group, key=key),
-        standing=True,
+        temporary=True,
     )
 
 
@@ -96,11 +96,11 @@ def start_step(group: StartGroup, *, key: str, last: bool = False) -> Step:
         title=f"start {_shown(group)}",
         reads=GUEST_READS,
         gate=(partial(site_checks.all_answer, nodes=sorted({guest.node for guest in guests})),),
-        apart=True,
+        parallel=True,
         act=tuple(_start(guest, key) for guest in guests),
         done=(partial(site_checks.started, guests=guests, key=key),),
-        within=_BOOT + _turns(guests) * _START,
-        hold=0.0 if last else float(max(guest.startup.up or 0 for guest in guests)),
+        timeout=_BOOT + _turns(guests) * _START,
+        stable_for=0.0 if last else float(max(guest.startup.up or 0 for guest in guests)),
         atomic=True,
     )
 
@@ -139,11 +139,11 @@ def idle_step(boots: Boots) -> Step:
         title="verify that all nodes are reachable and no guest or task is running",
         reads=OFF_READS,
         gate=idle,
-        patience=_TASKS_END,
+        gate_timeout=_TASKS_END,
         act=(),
         done=idle,
-        within=_OFF,
-        once=True,
+        timeout=_OFF,
+        trust_journal=True,
     )
 
 
@@ -169,16 +169,16 @@ def off_step(name: str, nodes: Sequence[str], left: Sequence[str], boots: Boots)
             partial(site_checks.nothing_runs, nodes=left, boots=boots),
             site_checks.watchdogs_released,
         ),
-        patience=_TASKS_END,
-        apart=True,
+        gate_timeout=_TASKS_END,
+        parallel=True,
         act=(
             Command(nodes[0], ("/bin/sh", "-c", _UNLOCK, "pvefleet-unlock"), _SECONDS, note=f"rmdir {CLUSTER_LOCK}"),
             *(going_down.power_off(node) for node in nodes),
             *((end,) if len(left) == len(nodes) else ()),
         ),
         done=(partial(site_checks.went_off, nodes=nodes, boots=boots),),
-        within=_OFF,
-        hold=_SILENT,
+        timeout=_OFF,
+        stable_for=_SILENT,
     )
 
 
@@ -191,7 +191,7 @@ def together_step(away: Sequence[str]) -> Step:
         act=(),
         done=(partial(site_checks.together, but=away),),
         steady=cluster_health.ring_ids,
-        within=_OFF,
-        hold=_SILENT,
+        timeout=_OFF,
+        stable_for=_SILENT,
         atomic=True,
     )

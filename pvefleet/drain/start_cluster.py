@@ -17,8 +17,8 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.status import GuestState
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import count
 from pvefleet.drain import autostart, ceph_steps, site_checks, site_steps
 from pvefleet.drain.ceph_steps import CephBefore
 from pvefleet.drain.startup_order import SiteGuest, start_groups
@@ -99,7 +99,7 @@ class StartCluster(Procedure[Premise]):
         return f"start the guests that were running before the cluster shutdown{self.since and f' at {self.since}'}"
 
     @property
-    def idle(self) -> str:
+    def nothing_to_do_reason(self) -> str:
         """Why nothing has to be done."""
         return (
             "the cluster is quorate, all guests that were running before are running, and HA is in its previous state"
@@ -108,7 +108,7 @@ class StartCluster(Procedure[Premise]):
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield who is not there, and that nobody knows what ran."""
         for node in facts.nodes:
-            if not node.read:
+            if not node.responded:
                 yield SITE_NODE_SILENT.finding(node.name, f"{node.name} is unreachable")
         if self.ran is None:
             message = "no cluster.shutdown run is recorded, so only guests with onboot enabled are started"
@@ -203,7 +203,7 @@ class StartCluster(Procedure[Premise]):
             gate=(),
             act=(),
             done=ceph_steps.back(premise.ceph),
-            within=_CEPH,
+            timeout=_CEPH,
             atomic=True,
         )
         yield replace(ceph_steps.release_step(premise.ceph.through), atomic=True)
@@ -230,6 +230,6 @@ class StartCluster(Procedure[Premise]):
                     partial(site_checks.all_run, guests=premise.guests, key=self.key),
                     partial(guest_state.guests_as_promised, promises=promises),
                 ),
-                within=_HA_STARTS,
+                timeout=_HA_STARTS,
                 atomic=True,
             )

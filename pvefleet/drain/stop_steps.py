@@ -14,8 +14,8 @@ from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster.ha_view import ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
+from pvefleet.core.formatting import duration
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import duration
 from pvefleet.drain.checks import holds_or_left
 from pvefleet.drain.emptying import Emptied
 from pvefleet.drain.guest_verdicts import StoppedGuest
@@ -53,12 +53,12 @@ def stop_steps(guest: StoppedGuest, emptied: Emptied) -> tuple[Step, ...]:
         act=(place.command("shutdown", "--timeout", str(timeout), most=_MAX_PARALLEL),),
         done=(partial(takeover.does_not_run, node=node, vmid=guest.vmid),),
         settled=(partial(detached.none_left, node=node, task=place.task),),
-        within=timeout * -(-len(emptied.stops) // _MAX_PARALLEL) + _MARGIN,
+        timeout=timeout * -(-len(emptied.stops) // _MAX_PARALLEL) + _MARGIN,
     )
     if guest.ha is None:
-        return (replace(shutdown, undo=start, standing=True),)
+        return (replace(shutdown, undo=start, temporary=True),)
     *before, stop = _ha_stop_steps(guest, place, shutdown, through)
-    return (*before, replace(stop, undo=start, standing=True))
+    return (*before, replace(stop, undo=start, temporary=True))
 
 
 def _ha_stop_steps(guest: StoppedGuest, place: PlacedGuest, shutdown: Step, through: str) -> Iterator[Step]:
@@ -76,11 +76,11 @@ def _ha_stop_steps(guest: StoppedGuest, place: PlacedGuest, shutdown: Step, thro
     yield replace(
         ignore,
         gate=(*ignore.gate, partial(ha_orders.carries_out, sid=sid)),
-        patience=_HA_GATE_TIMEOUT,
+        gate_timeout=_HA_GATE_TIMEOUT,
         done=unless_stopped_or_left(ignore.done),
         settled=unless_stopped_or_left(ignore.settled),
         undo=restore,
-        standing=True,
+        temporary=True,
     )
     (command,) = shutdown.act
     on_failure = ("/bin/sh", "-c", _RETURN_TO_HA, "pvefleet-manage", sid)
@@ -89,7 +89,7 @@ def _ha_stop_steps(guest: StoppedGuest, place: PlacedGuest, shutdown: Step, thro
         id=f"shutdown/{vmid}",
         reads=shutdown.reads | guest_steps.READS,
         gate=(*shutdown.gate, partial(is_ignored_by_ha, sid=sid)),
-        patience=_HA_GATE_TIMEOUT,
+        gate_timeout=_HA_GATE_TIMEOUT,
         act=(place.queue(command.argv, most=_MAX_PARALLEL, mend=on_failure, note=""),),
         done=unless_stopped_or_left(shutdown.done),
         undo=restore,
@@ -124,7 +124,7 @@ def start_step(guest: StoppedGuest, node: str, through: str) -> Step:
         act=(place.command("start", most=_MAX_PARALLEL),),
         done=(partial(_runs, node=node, vmid=guest.vmid),),
         settled=(partial(detached.none_left, node=node, task=place.task),),
-        within=_START_TIMEOUT,
+        timeout=_START_TIMEOUT,
     )
 
 
@@ -188,7 +188,7 @@ def _set_state(guest: StoppedGuest, state: str, through: str, id: str, title: st
 
 
 def _runs(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
-    seen = next((member for member in facts.seen if member.name == node), None)
+    seen = next((member for member in facts.responding_nodes if member.name == node), None)
     found = seen.guest_processes.value if seen and seen.guest_processes else None
     if found is None:
         return unmet(f"the running guests of {node} could not be read")

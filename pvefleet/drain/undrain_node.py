@@ -14,7 +14,7 @@ from pvefleet.cluster import ssh_trust
 from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import GuestMove
-from pvefleet.cluster.verdict import Verdict, lost
+from pvefleet.cluster.verdict import Verdict, failed_permanently
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -261,10 +261,10 @@ def _blocked_step(vmid: int, node: str, why: str) -> Step:
         gate=(partial(_is_blocked, why=why),),
         act=(),
         done=(partial(takeover.still_on, node=node, vmids=(vmid,)),),
-        within=0.0,
+        timeout=0.0,
         atomic=True,
     )
 
 
 def _is_blocked(_facts: ClusterFacts, *, why: str) -> Verdict:
-    return lost(why)
+    return failed_permanently(why)

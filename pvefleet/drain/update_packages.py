@@ -11,11 +11,11 @@ from functools import partial
 
 from parsers.apt_get_s import PackageChange, Upgrade
 from pvefleet.cluster import cluster_health, detached_tasks
-from pvefleet.cluster.verdict import MET, Check, Verdict, lost, unmet
+from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.versions import numbers
-from pvefleet.core.words import count
 from pvefleet.drain import checks
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import Command, Step
@@ -79,7 +79,7 @@ def lists_read(facts: ClusterFacts, node: str) -> int | None:
 
 def findings(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[Finding]:
     """Yield what keeps nodes from being upgraded, by the package lists that they have, and which packages would go."""
-    for node in (one for one in facts.seen if one.name in nodes):
+    for node in (one for one in facts.responding_nodes if one.name in nodes):
         state, upgrade = _state(facts, node.name), node.upgrade.value if node.upgrade else None
         if state and state.half_done:
             yield PACKAGES_HALF_DONE.finding(node.name, _half_done(node.name, state))
@@ -96,18 +96,18 @@ def findings(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[Finding]:
 
 def allowed(facts: ClusterFacts, *, node: str) -> Verdict:
     """May the node's packages be upgraded: is none half installed, and does Proxmox VE stay, in its release?"""
-    seen, state = next((one for one in facts.seen if one.name == node), None), _state(facts, node)
+    seen, state = next((one for one in facts.responding_nodes if one.name == node), None), _state(facts, node)
     if seen is None or state is None:
         return unmet(f"the package status of {node} could not be read")
     if state.half_done:
-        return lost(_mended(node, state))
+        return failed_permanently(_mended(node, state))
     upgrade = seen.upgrade.value if seen.upgrade else None
     if upgrade is None:
         return unmet(_unknown(seen))
     if _removes_proxmox(upgrade):
-        return lost(f"an upgrade of {node} would remove {_ESSENTIAL}")
+        return failed_permanently(f"an upgrade of {node} would remove {_ESSENTIAL}")
     major = _major(upgrade)
-    return lost(_other_release(node, major)) if major else MET
+    return failed_permanently(_other_release(node, major)) if major else MET
 
 
 def _allowed_by_new_lists(facts: ClusterFacts, *, node: str) -> Verdict:
@@ -118,7 +118,7 @@ def _allowed_by_new_lists(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def _lists_are_new(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
     """Were a node's package lists read for the time with that *number*? One that is away does so in its own turn."""
-    if not any(one.name == node for one in facts.seen):
+    if not any(one.name == node for one in facts.responding_nodes):
         return MET
     found = lists_read(facts, node)
     return MET if found is not None and found >= number else unmet(f"apt-get update has not finished on {node}")
@@ -144,7 +144,11 @@ def _upgrade_went_through(facts: ClusterFacts, *, node: str, number: int) -> Ver
     """Has the upgrade ended well? Where it has not, and left packages half installed, what mends them is said too."""
     ended = _went_through(facts, node=node, task=UPGRADE, done=partial(upgraded, node=node, number=number))
     state = _state(facts, node)
-    return lost(f"{ended.why}; {_mended(node, state)}") if ended.final and state and state.half_done else ended
+    return (
+        failed_permanently(f"{ended.why}; {_mended(node, state)}")
+        if ended.final and state and state.half_done
+        else ended
+    )
 
 
 def kept_files(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[str]:
@@ -175,14 +179,14 @@ def lists_step(since: Mapping[str, int]) -> Step:
         reads=READS,
         gate=tuple(partial(detached_tasks.idle, node=node, task=LISTS) for node in nodes),
         act=tuple(_read_lists(node, number + 1) for node, number in since.items()),
-        apart=True,
+        parallel=True,
         done=tuple(partial(_lists_are_new, node=node, number=number + 1) for node, number in since.items()),
         settled=(
             *(_lists_went_through(node, number + 1) for node, number in since.items()),
             *(partial(_allowed_by_new_lists, node=node) for node in nodes),
         ),
         watch=tuple(detached.ended(node, LISTS) for node in nodes),
-        within=_LISTS_SECONDS,
+        timeout=_LISTS_SECONDS,
         atomic=True,
     )
 
@@ -199,7 +203,7 @@ def upgrade_steps(node: str, since: int, patience: float) -> Iterator[Step]:
         done=(partial(_lists_are_new, node=node, number=number),),
         settled=(_lists_went_through(node, number),),
         watch=(detached.ended(node, LISTS),),
-        within=_LISTS_SECONDS,
+        timeout=_LISTS_SECONDS,
     )
     yield Step(
         id=f"upgrade/{node}",
@@ -212,7 +216,7 @@ def upgrade_steps(node: str, since: int, patience: float) -> Iterator[Step]:
             partial(checks.left_by_ha, node=node),
             partial(checks.nothing_runs, node=node),
         ),
-        patience=patience,
+        gate_timeout=patience,
         act=(
             detached.start(
                 node,
@@ -225,11 +229,11 @@ def upgrade_steps(node: str, since: int, patience: float) -> Iterator[Step]:
         done=(partial(upgraded, node=node, number=number),),
         settled=(
             partial(_upgrade_went_through, node=node, number=number),
-            cluster_health.members_whole,
+            cluster_health.all_nodes_are_members,
             partial(cluster_health.pmxcfs_writable, node=node),
         ),
         watch=(detached.ended(node, UPGRADE),),
-        within=_UPGRADE_SECONDS,
+        timeout=_UPGRADE_SECONDS,
     )
 
 
@@ -247,7 +251,7 @@ def _log(task: str) -> str:
 
 
 def _state(facts: ClusterFacts, node: str) -> PackageState | None:
-    seen = next((one.packages for one in facts.seen if one.name == node), None)
+    seen = next((one.packages for one in facts.responding_nodes if one.name == node), None)
     return seen.value if seen else None
 
 

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from pvefleet.cluster.run import TakenRisk
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding, Severity
+from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.subject import same_subject
-from pvefleet.core.words import listed
 from pvefleet.findings.catalogue import singly
 from pvefleet.findings.failover import TARGET_NOT_VERIFIED
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD

@@ -12,7 +12,7 @@ from pvefleet.core.remote_files import script
 from pvefleet.engine import guard
 from pvefleet.engine.lease import Lease
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.site import Site
+from pvefleet.engine.run_context import RunContext
 
 _SECONDS = 60.0
 _CALL = "import sys\nprint(json.dumps(keep(sys.argv[1], sys.argv[2])))\n"
@@ -26,7 +26,7 @@ def program() -> str:
     return getsource(backup_on_node) + _CALL
 
 
-def keep(procedure: Procedure[Any], site: Site, mine: Lease, holders: Sequence[Node]) -> None:
+def keep(procedure: Procedure[Any], site: RunContext, mine: Lease, holders: Sequence[Node]) -> None:
     """Have every holder of the lease back up its configuration; raise Refused where one cannot."""
     text = guard.backup(program())
 

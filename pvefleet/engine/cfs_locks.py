@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pvefleet.core.remote_files import script
 from pvefleet.engine.guard import LANGUAGE
 from pvefleet.engine.procedure import Step
-from pvefleet.engine.site import Site
+from pvefleet.engine.run_context import RunContext
 
 DIRECTORY = "/etc/pve/priv/lock"
 COROSYNC_CONF = "file-corosync_conf"
@@ -64,7 +64,7 @@ class LockWaiter:
     The wait never fails a step. If a lock stays, the native command reports it, or does not need it after all.
     """
 
-    site: Site
+    site: RunContext
     _checked_steps: set[str] = field(default_factory=set)
     _unexpired_locks: set[str] = field(default_factory=set)
 

@@ -23,7 +23,7 @@ from pvefleet.core.remote_files import script
 from pvefleet.engine import guard
 from pvefleet.engine.codec import BadJournal
 from pvefleet.engine.journal import OVER, RUNBOOK, Entry, Header, merge, read_entries, read_header, state
-from pvefleet.engine.site import Site
+from pvefleet.engine.run_context import RunContext
 
 _SECONDS = 15.0
 _CLUSTER = re.compile(rb'"cluster":"([^"]*)"(?:,"fingerprint":\{"authkey":"([0-9a-f]*)")?')
@@ -83,7 +83,7 @@ class Known:
     brought: tuple[HeldLease, ...] = ()
 
 
-def look(site: Site, run: str = "") -> Known:
+def look(site: RunContext, run: str = "") -> Known:
     """Read the copies of all runs, or of the one named, on all nodes and on this machine."""
     nonce = site.time.nonce()
 
@@ -150,7 +150,9 @@ def look(site: Site, run: str = "") -> Known:
     return Known(ours, tuple(leases), tuple(unread), tuple(damaged), strangers, brought)
 
 
-def _judge(run: KnownRun, site: Site, clusters: Mapping[str, ClusterFingerprint], traces: Collection[str]) -> Judgement:
+def _judge(
+    run: KnownRun, site: RunContext, clusters: Mapping[str, ClusterFingerprint], traces: Collection[str]
+) -> Judgement:
     """Return whether a run is of this cluster. *clusters* says which one each node is in, *traces* who has the run."""
     header = run.header
     judgement = judge(header.fingerprint, clusters, header.nodes)

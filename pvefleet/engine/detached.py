@@ -68,7 +68,7 @@ def start(node: str, task: str, argv: Sequence[str], *, seconds: float, typed: s
         raise ValueError(f"systemd would change a word of {argv[0]}: it begins with $, or has $$ or ${{")
     words = (task, f"{seconds:.0f}", "yes" if typed else "no", _RUN, *argv)
     whole = ("/bin/sh", "-c", _START, "pvefleet-start", *words)
-    return Command(node, whole, _START_SECONDS, note=note or " ".join(argv), may_refuse=True, typed=typed)
+    return Command(node, whole, _START_SECONDS, note=note or " ".join(argv), may_refuse=True, stdin_prompt=typed)
 
 
 def ended(node: str, task: str, *, writable: bool = False) -> Command:

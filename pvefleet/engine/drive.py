@@ -140,8 +140,8 @@ def drive(lane: Lane, history: History) -> Generator[Effect, Any, Stopped | None
     the putting back has begun, whatever the world shows.
     """
     over = history.acted | history.ended
-    wanted = [step for step in lane.steps if not (step.until and step.until in over)]
-    wanted = [step for step in wanted if not (step.once and step.id in history.ended)]
+    wanted = [step for step in lane.steps if not (step.restored_by and step.restored_by in over)]
+    wanted = [step for step in wanted if not (step.trust_journal and step.id in history.ended)]
     # The world decides about ended steps as well. Nothing acts between them: one look serves all of them.
     reads = Reads().union(*(step.reads for step in wanted if step.id in history.ended))
     facts: ClusterFacts | None = None
@@ -151,7 +151,7 @@ def drive(lane: Lane, history: History) -> Generator[Effect, Any, Stopped | None
                 facts = yield Observe(step, reads)
             if first_unmet(step.done, facts).met:
                 continue
-        following = (one for one in wanted[at + 1 : at + 2] if one.recent)
+        following = (one for one in wanted[at + 1 : at + 2] if one.allow_cached_facts)
         ahead = Reads().union(*(one.reads | one.gate_reads for one in following))
         stopped = yield from _one(step, ahead, begun=step.id in history.begun)
         if stopped is not None:
@@ -168,18 +168,20 @@ def _one(step: Step, ahead: Reads, *, begun: bool) -> Generator[Effect, Any, Sto
             yield Record(step, Phase.DONE)
             return None
     reads = step.reads | step.gate_reads
-    facts = yield Observe(step, reads, recent=step.recent)
+    facts = yield Observe(step, reads, recent=step.allow_cached_facts)
     if first_unmet(step.done, facts).met:
         if begun:
             return (yield from _stop(step, Phase.STUCK, first_unmet(step.settled, facts).why or verdict.why))
         yield Record(step, Phase.ALREADY)
         return None
     gate, fails = first_unmet(step.gate, facts), Phase.REFUSED
-    if (step.recent or gate.passes) and not (gate.met or gate.final or step.patience or step.hold):
+    if (step.allow_cached_facts or gate.transient) and not (
+        gate.met or gate.final or step.gate_timeout or step.stable_for
+    ):
         # What has come right since then is no reason to refuse, unless all has to stay well for a time.
         gate = first_unmet(step.gate, (yield Observe(step, reads)))
     for pause in _PAUSES:
-        if not gate.met and step.patience:
+        if not gate.met and step.gate_timeout:
             gate = yield Await(step, pause)
             # What was in the way may have done it, and by that have closed the gate for good.
             if (gate.met or gate.final) and first_unmet(step.done, (yield Observe(step, reads, recent=True))).met:
@@ -194,7 +196,7 @@ def _one(step: Step, ahead: Reads, *, begun: bool) -> Generator[Effect, Any, Sto
                 yield Record(step, Phase.ALREADY)
                 return None
             gate = first_unmet(step.gate, facts)
-            if not gate.met and step.patience:
+            if not gate.met and step.gate_timeout:
                 gate = yield Await(step, pause)
             if not gate.met:
                 return (yield from _stop(step, fails, gate.why))
@@ -207,7 +209,7 @@ def _one(step: Step, ahead: Reads, *, begun: bool) -> Generator[Effect, Any, Sto
             return None
         fails = Phase.REFUSED if verdict.undone else Phase.STUCK
         why = f"{verdict.why}; {acted}" if acted else verdict.why
-        if not (verdict.passes and step.patience):
+        if not (verdict.transient and step.gate_timeout):
             return (yield from _stop(step, fails, why))
         # What was in its way has to go first, and then a little time.
         gate = Verdict(False, why)

@@ -157,7 +157,7 @@ def take(*, cluster_lock: bool) -> str:
     return _TAKE + (_CLUSTER_LOCK if cluster_lock else "") + 'echo "$calm"\n'
 
 
-def calm(output: str) -> float:
+def lease_idle_seconds(output: str) -> float:
     """Return for how many seconds nobody had taken a lease or given one up, by the output of :func:`take`."""
     if output.strip() == "ever":
         return inf
@@ -219,7 +219,7 @@ def act(parts: Sequence[Part], *, nonce: str, before: Sequence[str] = ()) -> str
 
     All intents are on disk before the first command, behind the lines *before* that the journal still lacks. The output
     goes to a file first, so that a connection that dies does not kill the commands, and is printed at the end:
-    :func:`said` takes it apart by the *nonce*. The lock stays held until the last of them has ended, even if this
+    :func:`split_step_output` takes it apart by the *nonce*. The lock stays held until the last of them has ended, even if this
     script is killed. Queued commands are begun together, when all others have ended.
     """
     earlier = _note(before) if before else ""
@@ -258,7 +258,7 @@ def _run(command: Command) -> str:
     return f'[ -n "$declined" ] || ({run}; exit "$said")\n{look}'
 
 
-def said(output: str, nonce: str) -> dict[int, tuple[str, bool]]:
+def split_step_output(output: str, nonce: str) -> dict[int, tuple[str, bool]]:
     """Return what the commands of each step printed, by the output of :func:`act`; and did one refuse?
 
     Each command's exit status has a line of its own. Steps that the script did not come to are missing.
@@ -275,7 +275,7 @@ def said(output: str, nonce: str) -> dict[int, tuple[str, bool]]:
 
 
 def failure(output: str) -> str:
-    """Return why the first command that failed did so, by what :func:`said` gives of a step; empty where none did."""
+    """Return why the first command that failed did so, by what :func:`split_step_output` gives of a step; empty where none did."""
     printed: list[str] = []
     for line in output.splitlines():
         ended = _ENDED.fullmatch(line)
@@ -289,8 +289,8 @@ def failure(output: str) -> str:
     return ""
 
 
-def last_words(output: str) -> str:
-    """Return the last line that a command printed, of what :func:`said` gives."""
+def last_output_line(output: str) -> str:
+    """Return the last line that a command printed, of what :func:`split_step_output` gives."""
     lines = [line for line in output.splitlines() if not _ENDED.fullmatch(line)]
     return failure_words.last_words(lines) or "no output"
 

@@ -13,15 +13,15 @@ from pvefleet.core.remote_files import script
 from pvefleet.engine import copies, guard, lease
 from pvefleet.engine.journal import Entry, Header
 from pvefleet.engine.lease import Lease
-from pvefleet.engine.site import Site
+from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.cluster_facts import ClusterFacts
 
 _WRITE_TIMEOUT = 10.0
 
 
-def take_lease(name: str, run_lease: Lease, facts: ClusterFacts, site: Site) -> None:
+def take_lease(name: str, run_lease: Lease, facts: ClusterFacts, site: RunContext) -> None:
     """Take the run's lease on the node *name*. Raise Refused if the node is unreachable, foreign or leased."""
-    node = next((node for node in facts.seen if node.name == name), None)
+    node = next((node for node in facts.responding_nodes if node.name == name), None)
     if node is None:
         raise Refused(f"{name} is unreachable and does not hold the lease of this run")
     if (wrong := next(identity_findings(facts), None)) is not None:
@@ -33,7 +33,7 @@ def take_lease(name: str, run_lease: Lease, facts: ClusterFacts, site: Site) -> 
 
 
 def add_to_journal(
-    name: str, header: Header, entries: Sequence[Entry], run_lease: Lease, site: Site, holders: Sequence[str]
+    name: str, header: Header, entries: Sequence[Entry], run_lease: Lease, site: RunContext, holders: Sequence[str]
 ) -> Header:
     """Give the node *name* a copy of the journal, list it in every copy of the header, and return the new header."""
     header = replace(header, nodes=tuple(dict.fromkeys((*header.nodes, name))))

@@ -16,7 +16,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import script
 from pvefleet.engine import guard
 from pvefleet.engine.guard import Guard
-from pvefleet.engine.site import OnNodes
+from pvefleet.engine.run_context import OnNodes
 
 _SECONDS = 10.0
 WAIT = 20
@@ -90,7 +90,7 @@ def _calm(lease: Lease, node: Node, outcome: Outcome[CommandResult]) -> float:
         raise _brought(node, run, owner, whose) if whose.whose is Whose.ANOTHER else _held(node, run, owner)
     if result.exit != Guard.OK:
         raise NodeUnfit(node.name, f"cannot acquire the run lease on {node.name}: {_said(result)}")
-    return guard.calm(result.text)
+    return guard.lease_idle_seconds(result.text)
 
 
 def _take_cluster_lock(lease: Lease, node: Node) -> None:

@@ -14,11 +14,11 @@ from pvefleet.core.errors import NodeError, Refused
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.remote_files import script
 from pvefleet.engine import copies
-from pvefleet.engine.acting import superseded
 from pvefleet.engine.guard import BASE, LANGUAGE, Guard
 from pvefleet.engine.journal import Entry, Header
 from pvefleet.engine.lease import WAIT
-from pvefleet.engine.site import Site
+from pvefleet.engine.run_context import RunContext
+from pvefleet.engine.step_execution import superseded
 
 _SECONDS = 10.0
 _WRITE = f"""\
@@ -70,7 +70,7 @@ class Logbook:
         pause_asked: has somebody asked it to stop, as the nodes said last?
     """
 
-    site: Site
+    site: RunContext
     header: Header
     epoch: int
     entries: list[Entry]

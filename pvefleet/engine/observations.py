@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from math import inf
 
-from pvefleet.engine.site import Site
+from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 
@@ -17,7 +17,7 @@ FRESH = 1.0
 class Looks:
     """Every look of one process that plans a run, or holds its lease."""
 
-    site: Site
+    site: RunContext
     _reads: Reads = frozenset()
     _facts: ClusterFacts | None = None
     _began: float = 0.0

@@ -84,13 +84,16 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
     weighed = weigh(findings, accepts, always=identity.CODES)
     require_fit(weighed)
     # What speaks against one guest keeps that guest, and never the others.
-    refusals = [f"{one.code}:{one.subject}" for one in weighed.refusing if one.code not in procedure.single]
+    refusals = [f"{one.code}:{one.subject}" for one in weighed.refusing if one.code not in procedure.per_guest_codes]
     if hasattr(procedure, "accepted"):
         keys = tuple(sorted(f"{risk.code}:{risk.subject}" for risk in weighed.taken))
         procedure = replace(procedure, accepted=keys)  # type: ignore[type-var]
     premise: Any = None
     lanes: tuple[Lane, ...] = ()
-    idle, way_out = procedure.idle, f"{PROGRAM} explain {refusals[0].partition(':')[0]}" if refusals else ""
+    idle, way_out = (
+        procedure.nothing_to_do_reason,
+        f"{PROGRAM} explain {refusals[0].partition(':')[0]}" if refusals else "",
+    )
     try:
         premise = procedure.premise(facts)
         lanes = tuple(procedure.lanes(premise))
@@ -117,7 +120,7 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         findings=findings,
         accepted=weighed.taken,
         refusals=tuple(refusals),
-        confirmation=procedure.confirmation if premise is None else procedure.asks(premise),
+        confirmation=procedure.confirmation if premise is None else procedure.confirmation_text(premise),
         diff=() if premise is None else procedure.diff(premise),
         guests=procedure.guest_moves(facts),
         summary=procedure.summary if premise is None else procedure.summary_of(premise),
@@ -131,10 +134,10 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
 def planned_steps(lanes: Sequence[Lane], facts: ClusterFacts) -> tuple[PlannedStep, ...]:
     """Return the steps of *lanes* as a plan shows them; those that mend only where there is something to mend."""
     return tuple(
-        PlannedStep(step.id, step.title, tuple(f"{one.node}: {one.shown}" for one in step.act), step.within, number)
+        PlannedStep(step.id, step.title, tuple(f"{one.node}: {one.shown}" for one in step.act), step.timeout, number)
         for number, lane in enumerate(lanes)
         for step in lane.steps
-        if not (step.mends and first_unmet(step.done, facts).met)
+        if not (step.is_cleanup and first_unmet(step.done, facts).met)
     )
 
 
@@ -146,7 +149,7 @@ def _first_gates(lanes: Sequence[Lane], facts: ClusterFacts) -> list[tuple[Step,
             if first_unmet(step.done, facts).met:
                 continue
             verdict = first_unmet(step.gate, facts)
-            if not verdict.met and (verdict.final or not step.patience):
+            if not verdict.met and (verdict.final or not step.gate_timeout):
                 shut.append((step, verdict))
             break
     return shut

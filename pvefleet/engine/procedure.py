@@ -38,22 +38,22 @@ class Queued:
     Attributes:
         name: by which the node's tasks tell of it: one that still runs is not begun again.
         seconds: it is stopped after so long.
-        most: how many of such run there at the same time.
+        max_parallel: how many of such run there at the same time.
         unless: shell text: where it says something else at the turn than when the command was given, that is not run,
             and has ended with :data:`REFUSED` and these words.
-        stays: is it to be seen afterwards that it was done, also where it ended well?
+        keep_record: is it to be seen afterwards that it was done, also where it ended well?
         revocable: is it as if it had never begun, where a pause was asked for before its turn, or the run is another
             process's or over by then?
-        mend: argv of what is run where it fails, and decides how it has ended: it has the exit status as ``$said``.
+        on_failure: argv of what is run where it fails, and decides how it has ended: it has the exit status as ``$said``.
     """
 
     name: str
     seconds: float
-    most: int
+    max_parallel: int
     unless: str = ""
-    stays: bool = False
+    keep_record: bool = False
     revocable: bool = False
-    mend: tuple[str, ...] = ()
+    on_failure: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,7 @@ class Command:
         note: what an operator is shown in its place, where the argv says little.
         may_refuse: does exit status :data:`REFUSED` mean that the step has not acted? What stands before it in the step
             only prepares; what stands behind it is not run.
-        typed: a plain name, such as a password's, for what an operator types as its standard input. A journal has the
+        stdin_prompt: a plain name, such as a password's, for what an operator types as its standard input. A journal has the
             name alone.
         queued: is it one of many, which wait on the node for their turn? It is begun behind all others of its step.
     """
@@ -79,7 +79,7 @@ class Command:
     stdin: bytes = b""
     note: str = ""
     may_refuse: bool = False
-    typed: str = ""
+    stdin_prompt: str = ""
     queued: Queued | None = None
 
     @property
@@ -106,23 +106,23 @@ class Step:
         reads: what its checks look at, beyond the base facts.
         gate_reads: what its gate looks at beyond that: once, before it acts, not while it is waited for.
         gate: safe to act now?
-        recent: is what was seen a moment ago new enough for it? Only where the act cannot hurt, or looks once more
+        allow_cached_facts: is what was seen a moment ago new enough for it? Only where the act cannot hurt, or looks once more
             itself, or where the step before ends with a look at all that the gate asks for.
-        patience: seconds for which the gate is waited for, where it speaks of what passes; 0: it has to hold at once.
-        apart: do the nodes act side by side, each running its own commands in order?
+        gate_timeout: seconds for which the gate is waited for, where it speaks of what passes; 0: it has to hold at once.
+        parallel: do the nodes act side by side, each running its own commands in order?
         done: this step's own lasting effect, true whatever happens elsewhere; it alone decides to skip the step.
         settled: the cluster is well again; polled after acting, never a reason to skip.
         watch: commands, one for a node, that change nothing and end as soon as there may be something new to see: they
             run between two looks, which cost every node something, in the place of a pause.
         steady: what must not change while they are held, or None.
-        within: seconds until ``done`` and ``settled`` must hold.
-        hold: seconds they must then stay so.
+        timeout: seconds until ``done`` and ``settled`` must hold.
+        stable_for: seconds they must then stay so.
         timed: is it run to learn how long that takes? Then a time is told even if the first look finds it done.
         undo: the step that takes this one back, or None.
-        until: id of the later step that puts back what this one sets for a time; empty for a lasting change.
-        standing: is it for a time, although no later step puts it back? ``run.clean`` does so by the undo.
-        mends: is it there for what an earlier attempt may have left? It is told of only where there is such a thing.
-        once: does it only see what later steps make untrue? Then the journal says whether it is done, not the world.
+        restored_by: id of the later step that puts back what this one sets for a time; empty for a lasting change.
+        temporary: is it for a time, although no later step puts it back? ``run.clean`` does so by the undo.
+        is_cleanup: is it there for what an earlier attempt may have left? It is told of only where there is such a thing.
+        trust_journal: does it only see what later steps make untrue? Then the journal says whether it is done, not the world.
         atomic: is it done or as if never tried, and complete without the steps around it? A run that has got no further
             than through such steps is over, and keeps nobody out.
         verifies: the step has no commands and only checks the outcome of the earlier steps of its lane, which are
@@ -136,22 +136,22 @@ class Step:
     gate: tuple[Check, ...]
     act: tuple[Command, ...]
     done: tuple[Check, ...]
-    within: float
+    timeout: float
     reads: Reads = frozenset()
-    recent: bool = False
-    apart: bool = False
-    patience: float = 0.0
+    allow_cached_facts: bool = False
+    parallel: bool = False
+    gate_timeout: float = 0.0
     gate_reads: Reads = frozenset()
     settled: tuple[Check, ...] = ()
     watch: tuple[Command, ...] = ()
     steady: Callable[[ClusterFacts], Hashable] | None = None
-    hold: float = 0.0
+    stable_for: float = 0.0
     timed: bool = False
     undo: Step | None = None
-    until: str = ""
-    standing: bool = False
-    mends: bool = False
-    once: bool = False
+    restored_by: str = ""
+    temporary: bool = False
+    is_cleanup: bool = False
+    trust_journal: bool = False
     atomic: bool = False
     verifies: bool = False
     cfs_locks: tuple[str, ...] = ()
@@ -163,7 +163,7 @@ class Use:
     """Something that lanes use up, such as ``node:pve02`` or ``storage:tank``, and how many may at the same time."""
 
     name: str
-    most: int = 1
+    max_parallel: int = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -212,7 +212,7 @@ class Procedure(ABC, Generic[P]):
     members_alone: ClassVar[bool] = False
     """Is it about those who are in the cluster, whoever else hosts.toml lists to join it one day?"""
 
-    single: ClassVar[frozenset[str]] = frozenset()
+    per_guest_codes: ClassVar[frozenset[str]] = frozenset()
     """Codes of findings that keep single guests from it, and never the others."""
 
     status_command: ClassVar[str] = f"{PROGRAM} cluster.status"
@@ -243,7 +243,7 @@ class Procedure(ABC, Generic[P]):
         return self.summary
 
     @property
-    def idle(self) -> str:
+    def nothing_to_do_reason(self) -> str:
         """Why nothing has to be done, a clause, where a plan has come to no step."""
         return ""
 
@@ -262,7 +262,7 @@ class Procedure(ABC, Generic[P]):
         """The text that has to be typed; empty where a plain yes is enough: nothing is lost that is not accepted."""
         return ""
 
-    def asks(self, premise: P) -> str:  # noqa: ARG002
+    def confirmation_text(self, premise: P) -> str:  # noqa: ARG002
         """Return the text that has to be typed where it is one of the plan's numbers."""
         return self.confirmation
 
@@ -289,7 +289,7 @@ class Procedure(ABC, Generic[P]):
         """Return where the guests are, once it is through."""
         return ()
 
-    def told(self, premise: P) -> tuple[str, ...]:  # noqa: ARG002
+    def follow_up_notes(self, premise: P) -> tuple[str, ...]:  # noqa: ARG002
         """Return what the operator has to know and do from now on, once it is through."""
         return self.afterwards
 
@@ -299,7 +299,7 @@ class Procedure(ABC, Generic[P]):
 
     @property
     def afterwards(self) -> tuple[str, ...]:
-        """The same as :meth:`told`, where the options alone say it."""
+        """The same as :meth:`follow_up_notes`, where the options alone say it."""
         return ()
 
     @property
@@ -307,7 +307,7 @@ class Procedure(ABC, Generic[P]):
         """What the operator has to know and do once it is taken back."""
         return ()
 
-    def instead(self, step: str) -> tuple[str, ...]:  # noqa: ARG002
+    def alternatives(self, step: str) -> tuple[str, ...]:  # noqa: ARG002
         """Return what else can be done where the step with this id is stuck, once ``run.clean`` has closed the run."""
         return ()
 
@@ -319,7 +319,7 @@ class Procedure(ABC, Generic[P]):
         return (), ""
 
     @property
-    def parting(self) -> tuple[str, ...]:
+    def departing_nodes(self) -> tuple[str, ...]:
         """Nodes that are gone before it ends: they keep neither journal nor lease."""
         return ()
 
@@ -329,26 +329,26 @@ class Procedure(ABC, Generic[P]):
         return ()
 
     @property
-    def dispensable(self) -> tuple[str, ...]:
+    def optional_for_undo(self) -> tuple[str, ...]:
         """Nodes that do not have to answer for it to be taken back."""
         return ()
 
     @property
-    def lost(self) -> tuple[str, ...]:
+    def presumed_down(self) -> tuple[str, ...]:
         """Nodes that it takes for lost: a login is tried there only where evidence is asked for."""
         return ()
 
     @property
-    def words(self) -> Mapping[str, OperatorStatement]:
+    def operator_statements(self) -> Mapping[str, OperatorStatement]:
         """What the operator states of nodes: that they are off."""
         return {}
 
     @property
-    def files(self) -> Mapping[str, str]:
+    def secret_files(self) -> Mapping[str, str]:
         """The secrets that its commands need, and the files they are in."""
         return {}
 
     @property
-    def server(self) -> str:
+    def qnetd_address(self) -> str:
         """The QNetd server that is looked at too."""
         return ""

@@ -18,7 +18,6 @@ from pvefleet.core.remote_files import script
 from pvefleet.engine import backups, copies, guard, lease
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.codec import decode, encode
-from pvefleet.engine.conductor import Conductor
 from pvefleet.engine.copies import KnownRun
 from pvefleet.engine.drive import History, Phase, Stopped
 from pvefleet.engine.guard import Guard
@@ -27,8 +26,9 @@ from pvefleet.engine.lease import Lease
 from pvefleet.engine.observations import Looks
 from pvefleet.engine.planning import Planned, plan_calmly
 from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.run_context import RunContext
+from pvefleet.engine.scheduler import Scheduler
 from pvefleet.engine.shown import first_titles, leaves_nothing, left_behind, premise_of, report_of
-from pvefleet.engine.site import Site
 from pvefleet.facts.cluster_facts import ClusterFacts
 
 _SECONDS = 10.0
@@ -38,7 +38,9 @@ _ATTEMPTS = {RunState.UNDONE: "undo: ", RunState.CLEANED: "abort: "}
 """What is done with a run that does not go on, before its summary."""
 
 
-def start(planned: Planned, site: Site, run: str, *, confirmed: str = "", looks: Looks | None = None) -> RunReport:
+def start(
+    planned: Planned, site: RunContext, run: str, *, confirmed: str = "", looks: Looks | None = None
+) -> RunReport:
     """Run a plan without refusals that was agreed to. Without *looks* it was made by another process.
 
     Where it raises Refused, nothing was changed; where Interrupted, the run can be resumed; where Superseded, another
@@ -47,8 +49,8 @@ def start(planned: Planned, site: Site, run: str, *, confirmed: str = "", looks:
     procedure = planned.procedure
     mine = Lease(run, 1, site.owner, planned.facts.fingerprint)
     # A node that will be gone before the run ends keeps nothing of it: its lease would outlive the run.
-    parting = procedure.parting
-    holders = tuple(site.nodes[node.name] for node in planned.facts.seen if node.name not in parting)
+    parting = procedure.departing_nodes
+    holders = tuple(site.nodes[node.name] for node in planned.facts.responding_nodes if node.name not in parting)
     taken = lease.take(mine, holders, site.on_nodes, quorate=_quorate(planned.facts))
     looks = looks or Looks(site)
     try:
@@ -63,7 +65,7 @@ def start(planned: Planned, site: Site, run: str, *, confirmed: str = "", looks:
         if procedure.keeps_backup:
             backups.keep(procedure, site, mine, holders)
         header = _header(planned, site, mine, holders, confirmed)
-        conductor = Conductor(site, mine, holders, looks, header)
+        conductor = Scheduler(site, mine, holders, looks, header)
         _begin(conductor)
     except BaseException:
         lease.release(mine, holders, site.on_nodes)
@@ -77,12 +79,16 @@ def _anew(planned: Planned, looks: Looks) -> Planned:
     return plan_calmly(planned.procedure, looks.new(planned.procedure.reads), accepts, looks)
 
 
-def resume(known: KnownRun, procedure: Procedure[Any], site: Site, epoch: int, holders: Sequence[Node]) -> RunReport:
+def resume(
+    known: KnownRun, procedure: Procedure[Any], site: RunContext, epoch: int, holders: Sequence[Node]
+) -> RunReport:
     """Go on with a run where its journal ends. *epoch* is higher than any before; the *holders* have the lease."""
     return _take_over(known, procedure, site, epoch, holders, lanes_of(known.header, procedure), RunState.DONE)
 
 
-def undo(known: KnownRun, procedure: Procedure[Any], site: Site, epoch: int, holders: Sequence[Node]) -> RunReport:
+def undo(
+    known: KnownRun, procedure: Procedure[Any], site: RunContext, epoch: int, holders: Sequence[Node]
+) -> RunReport:
     """Take back what a run has done: the last step first, each by its own undo, through its own gates."""
     lanes, past = lanes_of(known.header, procedure), history(known.entries)
     back = tuple(lane for lane in (_backwards(one, past) for one in lanes) if lane.steps)
@@ -93,7 +99,9 @@ def undo(known: KnownRun, procedure: Procedure[Any], site: Site, epoch: int, hol
     return replace(report, notes=(*report.notes, f"these steps cannot be undone: {first_titles(stays)}"))
 
 
-def clean(known: KnownRun, procedure: Procedure[Any], site: Site, epoch: int, holders: Sequence[Node]) -> RunReport:
+def clean(
+    known: KnownRun, procedure: Procedure[Any], site: RunContext, epoch: int, holders: Sequence[Node]
+) -> RunReport:
     """Put back what a run has set for a time, and no more; what it did for good stays done."""
     lanes, past = lanes_of(known.header, procedure), history(known.entries)
     back = tuple(Lane(steps, one.uses) for one in lanes if (steps := _put_back(one, past)))
@@ -111,7 +119,7 @@ def procedure_of(header: Header, kind: type[Any]) -> Procedure[Any]:
     return procedure
 
 
-def _header(planned: Planned, site: Site, mine: Lease, holders: Sequence[Node], confirmed: str) -> Header:
+def _header(planned: Planned, site: RunContext, mine: Lease, holders: Sequence[Node], confirmed: str) -> Header:
     return Header(
         format=FORMAT,
         id=mine.run,
@@ -128,7 +136,7 @@ def _header(planned: Planned, site: Site, mine: Lease, holders: Sequence[Node], 
     )
 
 
-def _begin(conductor: Conductor) -> None:
+def _begin(conductor: Scheduler) -> None:
     """Keep the header and the first entry here and on every node, before the first intent."""
     site, mine, holders, header = conductor.site, conductor.lease, conductor.holders, conductor.header
     first = conductor.entry("", TAKEN, taken_by(RunState.DONE, site.owner))
@@ -156,7 +164,7 @@ def _begin(conductor: Conductor) -> None:
 def _take_over(
     known: KnownRun,
     procedure: Procedure[Any],
-    site: Site,
+    site: RunContext,
     epoch: int,
     holders: Sequence[Node],
     lanes: Sequence[Lane],
@@ -167,7 +175,7 @@ def _take_over(
     if wrong is not None:
         raise Refused(f"{wrong.code}: {wrong.message}", hint=wrong.fix)
     header = known.header
-    whose = judge(header.fingerprint, {node.name: node.fingerprint for node in facts.seen}, header.nodes)
+    whose = judge(header.fingerprint, {node.name: node.fingerprint for node in facts.responding_nodes}, header.nodes)
     if whose.whose is Whose.ANOTHER:
         raise Refused(f"run {header.id} is from another cluster: {whose.why}")
     claimed = header if header.fingerprint.known else replace(header, fingerprint=facts.fingerprint)
@@ -175,11 +183,11 @@ def _take_over(
     notes = lease.take(mine, holders, site.on_nodes, quorate=_quorate(facts)).notes
     if claimed != header:
         _claim(claimed, site, mine, holders)
-    conductor = Conductor(site, mine, tuple(holders), Looks(site), claimed, known.entries)
+    conductor = Scheduler(site, mine, tuple(holders), Looks(site), claimed, known.entries)
     return _perform(conductor, procedure, lanes, goal, notes)
 
 
-def _claim(header: Header, site: Site, mine: Lease, holders: Sequence[Node]) -> None:
+def _claim(header: Header, site: RunContext, mine: Lease, holders: Sequence[Node]) -> None:
     """Write into every copy of a run which cluster it is of. Where one misses that, it is asked for again."""
     with contextlib.suppress(OSError):
         copies.keep_header(site.folder, header)
@@ -188,7 +196,7 @@ def _claim(header: Header, site: Site, mine: Lease, holders: Sequence[Node]) -> 
 
 
 def _perform(
-    conductor: Conductor,
+    conductor: Scheduler,
     procedure: Procedure[Any],
     lanes: Sequence[Lane],
     goal: RunState,
@@ -197,7 +205,7 @@ def _perform(
     """Play the lanes, journal how it ended, give the lease up where nothing is left open, and report."""
     site, run, header, past = conductor.site, conductor.lease.run, conductor.header, conductor.past
     before = history(past) if goal is RunState.DONE else History()
-    steps = [step.id for lane in lanes for step in lane.steps if not step.mends]
+    steps = [step.id for lane in lanes for step in lane.steps if not step.is_cleanup]
     site.tell(
         RunEvent(
             event="begun",
@@ -255,7 +263,7 @@ def _outcome(
     return next(state for phase, state in _STATES.items() if any(one.phase is phase for one in stops))
 
 
-def _interrupted(conductor: Conductor, past: Sequence[Entry], lanes: Sequence[Lane], goal: RunState) -> Interrupted:
+def _interrupted(conductor: Scheduler, past: Sequence[Entry], lanes: Sequence[Lane], goal: RunState) -> Interrupted:
     """Journal that the operator interrupted, and return what to raise. What has nothing left to do is over by that."""
     run, entries = conductor.lease.run, (*past, *conductor.entries)
     acted = history(entries).acted
@@ -283,9 +291,9 @@ def _backwards(lane: Lane, past: History) -> Lane:
     for step in reversed(lane.steps):
         if step.id not in past.acted:
             continue
-        if step.until:
-            if step.until not in past.ended:
-                steps.append(by_id[step.until])
+        if step.restored_by:
+            if step.restored_by not in past.ended:
+                steps.append(by_id[step.restored_by])
         elif step.undo is not None:
             steps.append(step.undo)
     return Lane(tuple(dict.fromkeys(steps)), lane.uses)
@@ -293,11 +301,13 @@ def _backwards(lane: Lane, past: History) -> Lane:
 
 def _for_good(lane: Lane, past: History) -> list[str]:
     """Return the titles of what the lane has done for good: nothing takes it back."""
-    put_back = {step.until for step in lane.steps}
+    put_back = {step.restored_by for step in lane.steps}
     return [
         step.title
         for step in lane.steps
-        if step.act and step.id in past.acted and not (step.undo or step.until or step.mends or step.id in put_back)
+        if step.act
+        and step.id in past.acted
+        and not (step.undo or step.restored_by or step.is_cleanup or step.id in put_back)
     ]
 
 
@@ -306,7 +316,7 @@ def _put_back(lane: Lane, past: History) -> tuple[Step, ...]:
     by_id = {step.id: step for step in lane.steps}
     steps = []
     for step in reversed(lane.steps):
-        back = by_id[step.until] if step.until else step.undo if step.standing else None
+        back = by_id[step.restored_by] if step.restored_by else step.undo if step.temporary else None
         if back is not None and step.id in past.acted and back.id not in past.ended:
             steps.append(back)
     return tuple(dict.fromkeys(steps))
@@ -316,6 +326,6 @@ def _quorate(facts: ClusterFacts) -> tuple[str, ...]:
     """The members through which /etc/pve can be written now; that of a node on its own is nobody else's."""
     return tuple(
         node.name
-        for node in facts.seen
+        for node in facts.responding_nodes
         if node.pmxcfs.value and node.pmxcfs.value.writable and node.quorum.value and node.quorum.value.quorate
     )

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from math import ceil
 
 from pvefleet.cluster.verdict import Check, Verdict, first_unmet, unmet
+from pvefleet.core.formatting import duration
 from pvefleet.core.inventory import POLL_SECONDS
-from pvefleet.core.words import duration
 from pvefleet.engine.procedure import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 
@@ -72,7 +72,7 @@ class Settling:
             if now - self.held_since >= self.hold:
                 return Verdict(True, self._took)
             self.why = f"checks pass; confirming stability for another {ceil(self.hold - (now - self.held_since))} s"
-        elif verdict.final and (lost or not (self.twice or verdict.twice)):
+        elif verdict.final and (lost or not (self.twice or verdict.needs_second_poll)):
             return verdict
         else:
             self.held_since = None

@@ -26,7 +26,7 @@ def left_behind(entries: Sequence[Entry], lanes: Sequence[Lane]) -> tuple[str, .
         step.title
         for lane in lanes
         for step in lane.steps
-        if step.until and step.id in past.acted and step.until not in past.ended
+        if step.restored_by and step.id in past.acted and step.restored_by not in past.ended
     )
 
 
@@ -53,7 +53,9 @@ def leaves_nothing(entries: Sequence[Entry], lanes: Sequence[Lane]) -> bool:
 def all_commands_succeeded(past: History, lanes: Sequence[Lane]) -> bool:
     """Check that the whole change was made, so that only steps without commands can have failed."""
     # A cleanup step that had nothing to do leaves no journal entry.
-    needed = (step for lane in lanes for step in lane.steps if step.act and (step.id in past.acted or not step.mends))
+    needed = (
+        step for lane in lanes for step in lane.steps if step.act and (step.id in past.acted or not step.is_cleanup)
+    )
     return all(step.id in past.ended for step in needed)
 
 
@@ -61,7 +63,7 @@ def told_steps(lanes: Sequence[Lane], entries: Sequence[Entry]) -> tuple[Step, .
     """Return the steps that a run is said to have: without those that were there to mend, and had nothing to."""
     last = _last_words(entries)
     mended = {name for name, entry in last.items() if entry.phase != Phase.ALREADY}
-    return tuple(step for lane in lanes for step in lane.steps if not step.mends or step.id in mended)
+    return tuple(step for lane in lanes for step in lane.steps if not step.is_cleanup or step.id in mended)
 
 
 def report_of(
@@ -88,15 +90,19 @@ def report_of(
     past = history(entries)
     recovery_notes, recovery_command = procedure.recovery(premise, past.acted) if past.acted else ((), "")
     stuck = [name for name, entry in last.items() if entry.phase == Phase.STUCK]
-    instead = tuple(dict.fromkeys(way for name in stuck for way in procedure.instead(name)))
+    instead = tuple(dict.fromkeys(way for name in stuck for way in procedure.alternatives(name)))
     if now is RunState.DONE:
-        guests, ways, next_command = procedure.moved(premise), procedure.told(premise), procedure.next_command
+        guests, ways, next_command = (
+            procedure.moved(premise),
+            procedure.follow_up_notes(premise),
+            procedure.next_command,
+        )
     elif now is RunState.UNDONE:
         ways, next_command = procedure.after_undo, ""
     elif now is RunState.CLEANED:
         ways, next_command = (*_kept_by_abort(past, lanes), *recovery_notes), recovery_command
     elif now is RunState.PARTLY:
-        follow_up = procedure.told(premise) if past.acted and all_commands_succeeded(past, lanes) else ()
+        follow_up = procedure.follow_up_notes(premise) if past.acted and all_commands_succeeded(past, lanes) else ()
         ways, next_command = (*follow_up, *recovery_notes, *instead), recovery_command or next_command
     elif now not in CLOSED:
         ways = (*recovery_notes, *instead, *_ways(header.id, left=bool(left)))
@@ -138,8 +144,10 @@ def _seconds(entries: Sequence[Entry]) -> int | None:
 def _kept_by_abort(past: History, lanes: Sequence[Lane]) -> tuple[str, ...]:
     """Return a line each for the completed and the incomplete changes that aborting a run leaves in place."""
     steps = [step for lane in lanes for step in lane.steps if step.act and step.id in past.acted]
-    reverting = {step.until for step in steps}
-    kept = [step for step in steps if not (step.until or step.standing or step.mends or step.id in reverting)]
+    reverting = {step.restored_by for step in steps}
+    kept = [
+        step for step in steps if not (step.restored_by or step.temporary or step.is_cleanup or step.id in reverting)
+    ]
     groups = {
         "completed and not reverted": [step.title for step in kept if step.id in past.ended],
         "started and possibly incomplete": [step.title for step in kept if step.id not in past.ended],

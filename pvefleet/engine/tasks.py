@@ -28,7 +28,7 @@ class Begun:
 
 def at_once(steps: Sequence[Step]) -> int:
     """Return how many of the queued commands of these steps run at the same time, on all nodes together."""
-    limits = {(command.node, command.queued.most) for step in steps for command in step.act if command.queued}
+    limits = {(command.node, command.queued.max_parallel) for step in steps for command in step.act if command.queued}
     # A later entry of the same node takes the place of a lower one.
     return sum(dict(sorted(limits)).values())
 
@@ -47,8 +47,8 @@ def _call(steps: Sequence[Begun]) -> str:
     def task(command: Command) -> str:
         queued = command.queued
         assert queued is not None
-        how = (queued.seconds, queued.most, queued.unless, queued.stays, queued.revocable)
-        return f"Task({queued.name!a}, {argv(command.argv)}, {', '.join(map(ascii, how))}, {argv(queued.mend)})"
+        how = (queued.seconds, queued.max_parallel, queued.unless, queued.keep_record, queued.revocable)
+        return f"Task({queued.name!a}, {argv(command.argv)}, {', '.join(map(ascii, how))}, {argv(queued.on_failure)})"
 
     calls = []
     for step in steps:

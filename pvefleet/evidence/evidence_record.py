@@ -71,7 +71,7 @@ def evidence(entry: NodeEntry, facts: ClusterFacts, seen: Sighting, word: Operat
     """Return the evidence for one node, by *facts* with HA and EVIDENCE, and what looking for it has *seen*."""
     known, probed = membership(facts), seen.probed
     where = suspect(entry, facts)
-    peers = [node for node in facts.seen if node.name != entry.name]
+    peers = [node for node in facts.responding_nodes if node.name != entry.name]
     looks = [*_login(entry, facts)]
     vantages = []
     if entry.gateway:
@@ -98,7 +98,7 @@ def evidence(entry: NodeEntry, facts: ClusterFacts, seen: Sighting, word: Operat
 
 def _survivor(facts: ClusterFacts) -> str:
     """Return the node that we stand on, if its corosync has no other member and no other node's sshd has answered."""
-    here = next((node for node in facts.seen if node.via == LOCALLY), None)
+    here = next((node for node in facts.responding_nodes if node.via == LOCALLY), None)
     if here is None or here.quorum.value is None or len(here.quorum.value.members) > 1:
         return ""
     errors = [node.error for node in facts.nodes if node is not here]

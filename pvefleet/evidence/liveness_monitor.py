@@ -150,7 +150,7 @@ class LivenessMonitor:
 
     def _go_by(self, entries: Sequence[NodeEntry], facts: ClusterFacts) -> None:
         """Look for nodes where the cluster says that they are to be found, from everybody that was read."""
-        read = {node.name for node in facts.seen}
+        read = {node.name for node in facts.responding_nodes}
         self._seek((suspect(entry, facts) for entry in entries), [one for one in self._fleet.nodes if one.name in read])
         self._wake(entries)
 

@@ -19,7 +19,7 @@ def leave_note(fleet: Fleet, facts: ClusterFacts, node: str, text: str) -> None:
     """
     who = f"{fleet.environment.user()}@{fleet.environment.hostname()}"
     argv = ("logger", "-t", "pvefleet", "--", f"{text} (node.power, {who})")
-    read = {one.name for one in facts.seen} - {node}
+    read = {one.name for one in facts.responding_nodes} - {node}
 
     def log(other: Node) -> None:
         other.run(argv, timeout=_SECONDS)

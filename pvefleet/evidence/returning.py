@@ -23,8 +23,8 @@ from pvefleet.cluster.run import RunState
 from pvefleet.cluster.standing_checks import cluster_conf
 from pvefleet.cluster.unreplicated import displaced_guests, overwrite_cause
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count
 from pvefleet.core.inventory import NodeEntry
-from pvefleet.core.words import count
 from pvefleet.engine.copies import Known, KnownRun
 from pvefleet.engine.journal import history, state
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -79,11 +79,13 @@ def _no_member(facts: ClusterFacts, entry: NodeEntry, known: Known) -> Iterator[
     record, last = cluster_conf(facts), _last_change(known, entry.name)
     removal = last if last and last.header.procedure == "cluster.remove" else None
     listed = record is not None and any(one.name == entry.pve_name for one in record.conf.nodes)
-    if listed and (removal is None or any(map(_quorate, facts.seen))):
+    if listed and (removal is None or any(map(_quorate, facts.responding_nodes))):
         return
     if last and last.header.procedure == "cluster.reset":
         return  # it has nothing of the cluster any more
-    left = [node.name for node in facts.seen if node.folders and entry.pve_name in (node.folders.value or ())]
+    left = [
+        node.name for node in facts.responding_nodes if node.folders and entry.pve_name in (node.folders.value or ())
+    ]
     if removal is not None or (left and record is not None):
         told = [f"run {removal.header.id} by {removal.header.owner}"] if removal else []
         told += [f"{left[0]}: the directory /etc/pve/nodes/{entry.pve_name} still exists"] if left else []
@@ -151,7 +153,7 @@ def _now(facts: ClusterFacts) -> Iterator[str]:
         yield "expected votes could not be read on any node"
     elif status.expected_votes < configured:
         yield f"expected votes is {status.expected_votes}, but corosync.conf has {count(configured, 'vote')}"
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         if node.quorum.value and node.members.value and node.members.value.cluster is None:
             yield f"{node.name}: pmxcfs is running in local mode"
 
@@ -159,7 +161,7 @@ def _now(facts: ClusterFacts) -> Iterator[str]:
 def _since(facts: ClusterFacts, entry: NodeEntry, known: Known) -> Iterator[str]:
     """Yield the runs that wrote without a majority, and after which nobody has heard of the node."""
     unread = {name for name, _ in known.unread}
-    if all(node.name in unread for node in facts.seen):
+    if all(node.name in unread for node in facts.responding_nodes):
         yield "the run journals could not be read on any node"
     heard = last_report(facts, entry.pve_name)
     for run in known.runs:  # the newest first
@@ -194,7 +196,11 @@ def last_report(facts: ClusterFacts, pve_name: str) -> int | None:
 
     Its HA agent does so every few seconds, whether it has guests or not, and only as a member with quorum.
     """
-    agents = [dict(node.ha.files.value.agents).get(pve_name) for node in facts.seen if node.ha and node.ha.files.value]
+    agents = [
+        dict(node.ha.files.value.agents).get(pve_name)
+        for node in facts.responding_nodes
+        if node.ha and node.ha.files.value
+    ]
     return max((one.value.timestamp for one in agents if one and one.value), default=None)
 
 

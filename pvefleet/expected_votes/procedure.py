@@ -16,8 +16,8 @@ from pvefleet.cluster.timers import cluster_timers
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import listed
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.evidence.checks import sentence
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -80,7 +80,7 @@ class Expected(Procedure[Premise]):
         return f"{PROGRAM} cluster.status"
 
     @property
-    def words(self) -> Mapping[str, OperatorStatement]:
+    def operator_statements(self) -> Mapping[str, OperatorStatement]:
         """What the operator states of each node."""
         return {node: OperatorStatement(sentence(node), how) for node, how in self.off}
 
@@ -99,7 +99,7 @@ class Expected(Procedure[Premise]):
             return ()
         offline = listed(premise.absent)
         names = {node.pve_name for node in facts.nodes if node.name in premise.absent}
-        owned = next((node.guests_owned.value for node in facts.seen if node.guests_owned.value), None)
+        owned = next((node.guests_owned.value for node in facts.responding_nodes if node.guests_owned.value), None)
         guests = [guest.vmid for guest in owned.guests if guest.node in names] if owned else []
         lines = [f"with quorum, HA and start-at-boot can start guests on {listed(premise.present)}"]
         if guests:
@@ -132,9 +132,9 @@ class Expected(Procedure[Premise]):
                         partial(expected.quorate, names=premise.present),
                         *(partial(cluster_health.pmxcfs_writable, node=name) for name in premise.present),
                     ),
-                    within=premise.within,
+                    timeout=premise.within,
                     undo=restore_step(premise.present[0], premise.before, premise.present, premise.within),
-                    standing=True,
+                    temporary=True,
                 ),
             )
         )
@@ -189,7 +189,7 @@ class RestoreExpected(Procedure[RestorePremise]):
         return "restore expected votes to the total of all nodes"
 
     @property
-    def idle(self) -> str:
+    def nothing_to_do_reason(self) -> str:
         """Why nothing has to be done, where there is no step."""
         return "expected votes already equal the total of all nodes"
 
@@ -222,9 +222,9 @@ def restore_step(node: str, votes: int, present: tuple[str, ...], within: float)
     return Step(
         id="restore-expected",
         title=f"reload corosync to restore expected votes to {votes}",
-        gate=(expected.all_back, cluster_health.one_config, cluster_health.links_whole),
+        gate=(expected.all_back, cluster_health.one_config, cluster_health.all_links_connected),
         act=(Command(node, ("corosync-cfgtool", "-R"), timeout=_COMMAND_SECONDS),),
         done=(partial(expected.expects, votes=votes, names=present),),
         settled=(partial(expected.quorate, names=present),),
-        within=within,
+        timeout=within,
     )

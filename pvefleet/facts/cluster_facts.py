@@ -165,7 +165,7 @@ class NodeFacts:
     """The highest load that was sampled during the poll; None if it is unknown, as in an older recording."""
 
     @property
-    def read(self) -> bool:
+    def responded(self) -> bool:
         """Did the node answer at all?"""
         return self.error is None
 
@@ -196,12 +196,14 @@ class ClusterFacts:
     """Names of the sections that a replayed report reads and that its recording does not contain."""
 
     @property
-    def seen(self) -> tuple[NodeFacts, ...]:
+    def responding_nodes(self) -> tuple[NodeFacts, ...]:
         """The nodes that answered."""
-        return tuple(node for node in self.nodes if node.read)
+        return tuple(node for node in self.nodes if node.responded)
 
     @property
     def fingerprint(self) -> ClusterFingerprint:
         """Which cluster it is, by most of its nodes; where they are at odds, by those that have quorum."""
-        quorate_first = sorted(self.seen, key=lambda one: not (one.quorum.value and one.quorum.value.quorate))
+        quorate_first = sorted(
+            self.responding_nodes, key=lambda one: not (one.quorum.value and one.quorum.value.quorate)
+        )
         return of_nodes([node.fingerprint for node in quorate_first])

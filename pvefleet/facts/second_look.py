@@ -37,7 +37,7 @@ def with_black_boxes(
     look: RawFacts, facts: ClusterFacts, ask: Callable[[Sequence[str], FactsScript], Readings]
 ) -> RawFacts:
     """Return *look* with what the agents have kept of nodes that cannot tell of their guests; *ask* takes names."""
-    keepers = [node.name for node in facts.seen if node.agent]
+    keepers = [node.name for node in facts.responding_nodes if node.agent]
     silent = [node.pve_name for node in facts.nodes if node.guests_owned.value is None]
     if not keepers or not silent:
         return look
@@ -61,7 +61,7 @@ def _teller(facts: ClusterFacts) -> NodeFacts | None:
     """Return the node to ask, or None where nothing is missing or nobody is left who could know."""
     read = {
         file.vmid
-        for node in facts.seen
+        for node in facts.responding_nodes
         if node.guests and node.guests.files.value
         for file in node.guests.files.value.files
     }
@@ -75,5 +75,5 @@ def _teller(facts: ClusterFacts) -> NodeFacts | None:
     def rank(node: NodeFacts) -> tuple[bool, int]:
         return bool(node.quorum.value and node.quorum.value.quorate), missing(node)
 
-    able = [node for node in facts.seen if missing(node)]
+    able = [node for node in facts.responding_nodes if missing(node)]
     return max(able, key=rank) if able else None

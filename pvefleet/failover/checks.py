@@ -150,7 +150,7 @@ def clock_of(facts: ClusterFacts) -> float:
 def storages_of(facts: ClusterFacts) -> Mapping[str, Storage] | None:
     """Return the cluster's storages by name; None where no node that speaks for it gave them."""
     main = membership(facts).main
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         found = node.replication.storages.value if node.replication else None
         if found is not None and main and node.name in main.viewers:
             return {one.id: one for one in found}

@@ -10,7 +10,7 @@ from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.mentions import JOBS, is_key, mentions
 from pvefleet.cluster.run import GuestMove
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import count
+from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.checks import Wish, clock_of, decide
 from pvefleet.failover.decision import Decision, Rejected, Relocated
@@ -67,7 +67,7 @@ def failover_findings(facts: ClusterFacts, wish: Wish) -> Iterator[Finding]:
     members, name = membership(facts), wish.lost
     main = members.main
     seen_by = members.seen_by(name)
-    if seen_by or any(node.name == name for node in facts.seen):
+    if seen_by or any(node.name == name for node in facts.responding_nodes):
         sign = f"it is in the corosync membership of {', '.join(seen_by)}" if seen_by else "it responds to commands"
         fix = _EMPTY_IT if seen_by else ""
         yield LOST_NODE_LIVES.finding(name, f"{name} is still running: {sign}", fix=fix)

@@ -180,7 +180,7 @@ def _back_step(one: FromCopy) -> Step:
             ),
         ),
         done=(partial(takeover.taken_back, node=guest.target, guests=(guest,), lost=one.source, key=""),),
-        within=WITHIN,
+        timeout=WITHIN,
     )
 
 
@@ -196,7 +196,7 @@ def _take_step(one: FromCopy, names: tuple[str, str]) -> Step:
         gate=(writable, partial(takeover.untouched, guests=(guest,), lost=one.source)),
         act=(_move(guest.target, new, old),),
         done=(partial(takeover.still_on, node=one.source, vmids=(guest.vmid,)),),
-        within=WITHIN,
+        timeout=WITHIN,
     )
     return Step(
         id=f"take/{guest.vmid}",
@@ -216,7 +216,7 @@ def _take_step(one: FromCopy, names: tuple[str, str]) -> Step:
         ),
         act=(_move(guest.target, old, new),),
         done=(partial(takeover.taken, node=one.source, vmids=(guest.vmid,)),),
-        within=WITHIN,
+        timeout=WITHIN,
         undo=back,
     )
 
@@ -243,5 +243,5 @@ def _start_step(one: FromCopy, most: int) -> Step:
         act=(place.command("start", most=most),),
         done=(partial(takeover.arrived, guest=guest, runs=True),),
         settled=(partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=promise_of(guest)),),
-        within=TASK_SECONDS,
+        timeout=TASK_SECONDS,
     )

@@ -18,8 +18,8 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import count
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.evidence.checks import sentence
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -90,7 +90,7 @@ class Failover(Procedure[Premise]):
         }
     )
     premise_type: ClassVar[type[Premise]] = Premise
-    single: ClassVar[frozenset[str]] = failover_findings.OF_ONE_GUEST
+    per_guest_codes: ClassVar[frozenset[str]] = failover_findings.OF_ONE_GUEST
     """Findings that keep one guest where it is, and never the others."""
 
     wish: Wish
@@ -113,12 +113,12 @@ class Failover(Procedure[Premise]):
         return f"{PROGRAM} guest.list"
 
     @property
-    def words(self) -> Mapping[str, OperatorStatement]:
+    def operator_statements(self) -> Mapping[str, OperatorStatement]:
         """What the operator states of each node."""
         return {node: OperatorStatement(sentence(node), how) for node, how in self.off}
 
     @property
-    def lost(self) -> tuple[str, ...]:
+    def presumed_down(self) -> tuple[str, ...]:
         """The node that is down: it is looked for where its life is the question, and nowhere else."""
         return (self.wish.lost,)
 
@@ -127,7 +127,7 @@ class Failover(Procedure[Premise]):
         """The node's name; the plan adds what is lost."""
         return ", ".join(sentence(node) for node, _ in self.off) or self.wish.lost
 
-    def asks(self, premise: Premise) -> str:
+    def confirmation_text(self, premise: Premise) -> str:
         """Return the text to type: the node, and whether data is lost. The amount is shown above the prompt."""
         return f"{self.confirmation}, {data_loss.accepted_loss(premise.going)}"
 
@@ -190,7 +190,7 @@ class Failover(Procedure[Premise]):
             replace(failover_findings.moved(one, self.wish.lost), or_more=self._or_more(one)) for one in premise.going
         )
 
-    def told(self, premise: Premise) -> tuple[str, ...]:
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
         """Return what the operator has to know and do from now on."""
         lost = self.wish.lost
         lines = list(ha_commands.afterwards(dict(premise.released), premise.given_up))

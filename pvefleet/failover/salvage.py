@@ -59,7 +59,7 @@ def leftovers(facts: ClusterFacts, node: str, selector: str) -> tuple[Leftover, 
     if view is None or pool is None or view.storages is None:
         return ()
     chosen = frozenset(select(parse(selector), universe(facts, guest_inventory(facts))).vmids)
-    pools = {one.name: pool_of(facts, one.name) for one in facts.seen}
+    pools = {one.name: pool_of(facts, one.name) for one in facts.responding_nodes}
     # A job that was deleted meanwhile, or names no source, leaves the old disks there all the same.
     leading = {job.guest: job.id for job in view.jobs if copies_to(view, job) == node}
     # HA leaves the job of a recovered guest enabled. The guest did run on the node, so even a small write counts.
@@ -103,7 +103,7 @@ def _require_sources(facts: ClusterFacts, node: str, selector: str) -> None:
             f"cannot check {node} for unreplicated data: {missing} could not be read", hint=f"{PROGRAM} cluster.check"
         )
     chosen = frozenset(select(parse(selector), universe(facts, guest_inventory(facts))).vmids)
-    readable = {other.name for other in facts.seen if pool_of(facts, other.name)}
+    readable = {other.name for other in facts.responding_nodes if pool_of(facts, other.name)}
     for job in view.jobs if pool else ():
         owner = view.node_of(job.guest)
         if job.guest not in chosen or owner in ("", node) or copies_to(view, job) != node:
@@ -213,7 +213,7 @@ class Salvage(Procedure[Premise]):
             gate=(partial(without, node=self.node, datasets=tuple(one.dataset for one in volumes)),),
             act=(self._rename(vmid, [(one.aside, one.dataset) for one in volumes]),),
             done=(partial(back_in_place, node=self.node, volumes=volumes),),
-            within=_WITHIN,
+            timeout=_WITHIN,
         )
         return Step(
             id=f"aside/{vmid}",
@@ -226,7 +226,7 @@ class Salvage(Procedure[Premise]):
             ),
             act=(self._rename(vmid, [(one.dataset, one.aside) for one in volumes]),),
             done=(partial(set_aside, node=self.node, volumes=volumes),),
-            within=_WITHIN,
+            timeout=_WITHIN,
             undo=back,
         )
 

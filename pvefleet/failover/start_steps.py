@@ -68,9 +68,9 @@ def start_steps(guests: Sequence[Relocated], handover: Handover) -> tuple[Step, 
     if not steps:
         reads = frozenset({Section.GUESTS, Section.TASKS})
         title = f"verify that {numbers(guests)} {'was' if len(guests) == 1 else 'were'} moved"
-        last = Step(id="through", title=title, reads=reads, gate=(), act=(), done=(proof,), within=WITHIN)
+        last = Step(id="through", title=title, reads=reads, gate=(), act=(), done=(proof,), timeout=WITHIN)
         return (last,)
-    steps[-1] = replace(steps[-1], settled=(proof,), hold=max(HOLD, steps[-1].hold))
+    steps[-1] = replace(steps[-1], settled=(proof,), stable_for=max(HOLD, steps[-1].stable_for))
     return tuple(steps)
 
 
@@ -84,9 +84,9 @@ def health_step(guests: Sequence[Relocated]) -> Step:
         step,
         title=f"{step.title}, and that {numbers(vms)} can access {'its' if len(vms) == 1 else 'their'} disks",
         reads=step.reads | {Section.MACHINE_STATES},
-        recent=True,
+        allow_cached_facts=True,
         done=(*step.done, partial(takeover.machines_work, guests=vms)),
-        within=VIEWS_SECONDS,
+        timeout=VIEWS_SECONDS,
     )
 
 
@@ -121,14 +121,14 @@ def _start_step(order: str, guests: Sequence[Relocated], handover: Handover) -> 
                     _START_SECONDS * len(guests),
                     _AT_ONCE,
                     unless=_BACK_AGAIN.format(handover.pve_names[handover.lost]),
-                    stays=True,
+                    keep_record=True,
                 ),
             )
             for one, (node, name) in zip(guests, tasks, strict=True)
         ),
-        apart=True,
+        parallel=True,
         done=(partial(takeover.tried, guests=tuple(guests), key=handover.key),),
         watch=tuple(detached.queue_ended(node) for node in dict.fromkeys(node for node, _ in tasks)),
-        within=_START_SECONDS * len(guests),
-        hold=float(max(one.pause for one in guests)),
+        timeout=_START_SECONDS * len(guests),
+        stable_for=float(max(one.pause for one in guests)),
     )

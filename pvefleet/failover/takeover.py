@@ -16,9 +16,9 @@ from pvefleet.cluster.expected_votes import absent_proven
 from pvefleet.cluster.ha_view import ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, unmet
-from pvefleet.cluster.verdict import lost as given_up
+from pvefleet.cluster.verdict import failed_permanently as given_up
+from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import listed
 from pvefleet.engine.procedure import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts, GuestProcesses, NodeFacts
 from pvefleet.failover.decision import Relocated
@@ -46,7 +46,7 @@ class Moved(Protocol):
 def speaking(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
     """Return the nodes whose word counts: those that see each other and have quorum."""
     main = membership(facts).main
-    return tuple(node for node in facts.seen if main and main.quorate and node.name in main.viewers)
+    return tuple(node for node in facts.responding_nodes if main and main.quorate and node.name in main.viewers)
 
 
 def takers(facts: ClusterFacts) -> tuple[str, ...]:
@@ -61,7 +61,7 @@ def takers(facts: ClusterFacts) -> tuple[str, ...]:
 def unheard(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the members that those with quorum see and that did not answer: they may run a guest, or have its copy."""
     members = membership(facts)
-    heard = {node.name for node in facts.seen}
+    heard = {node.name for node in facts.responding_nodes}
     names = [members.name_of(one) for one in sorted(members.main.members)] if members.main else []
     return tuple(name for name in names if name not in heard)
 
@@ -133,7 +133,7 @@ def runs_nowhere_else(facts: ClusterFacts, *, guests: Iterable[Moved], but: str 
     for guest in guests:
         if but and known.get(guest.vmid) == but:
             continue
-        for node in facts.seen:
+        for node in facts.responding_nodes:
             running = node.guest_processes.value if node.guest_processes else None
             if running is None:
                 return unmet(f"the running guests on {node.name} could not be read")
@@ -189,7 +189,7 @@ def _kept(facts: ClusterFacts, guest: Moved, key: str) -> str:
 
 def _failure(facts: ClusterFacts, name: str) -> str:
     """Return why an attempt has failed, wherever it was made; empty while it goes on, and where it has not."""
-    tasks = (task_on(facts, node=node.name, task=name) for node in facts.seen)
+    tasks = (task_on(facts, node=node.name, task=name) for node in facts.responding_nodes)
     return next((task.failure for task in tasks if task is not None and task.failure), "")
 
 
@@ -200,7 +200,9 @@ def running(facts: ClusterFacts, guest: Moved) -> bool:
 
 
 def _processes(facts: ClusterFacts, node: str) -> GuestProcesses | None:
-    return next((one.guest_processes.value for one in facts.seen if one.name == node and one.guest_processes), None)
+    return next(
+        (one.guest_processes.value for one in facts.responding_nodes if one.name == node and one.guest_processes), None
+    )
 
 
 def task_name(what: str, guest: Moved, key: str) -> str:
@@ -220,7 +222,7 @@ def tried(facts: ClusterFacts, *, guests: Sequence[Moved], key: str) -> Verdict:
     held: dict[str, list[int]] = {}
     missing: list[int] = []
     for guest in guests:
-        node = next((one for one in facts.seen if one.name == guest.target), None)
+        node = next((one for one in facts.responding_nodes if one.name == guest.target), None)
         if not (node and node.detached and node.detached.value is not None):
             return unmet(f"the background tasks on {guest.target} could not be read")
         task = task_on(facts, node=guest.target, task=task_name("start", guest, key))
@@ -262,12 +264,12 @@ def all_through(facts: ClusterFacts, *, guests: Sequence[Relocated], lost: str, 
             waiting.append(guest.vmid)
     if waiting:
         return unmet(f"not running yet: {numbers(waiting)}")
-    return replace(given_up("; ".join(failed)), twice=ended) if failed else MET
+    return replace(given_up("; ".join(failed)), needs_second_poll=ended) if failed else MET
 
 
 def machines_work(facts: ClusterFacts, *, guests: Sequence[Moved]) -> Verdict:
     """Does QEMU itself call these machines running? One whose disk fails is stopped while its process lives on."""
-    seen = {node.name: node.machine_states.value for node in facts.seen if node.machine_states}
+    seen = {node.name: node.machine_states.value for node in facts.responding_nodes if node.machine_states}
     for guest in guests:
         states = seen.get(guest.target)
         if states is None:
@@ -281,7 +283,7 @@ def machines_work(facts: ClusterFacts, *, guests: Sequence[Moved]) -> Verdict:
 
 def has_quorum(facts: ClusterFacts, *, node: str) -> Verdict:
     """Was the node read, and is it a member with quorum?"""
-    if not any(one.name == node for one in facts.seen):
+    if not any(one.name == node for one in facts.responding_nodes):
         return unmet(f"{node} could not be read")
     return MET if any(one.name == node for one in speaking(facts)) else unmet(f"{node} is not a quorate cluster member")
 

@@ -14,7 +14,7 @@ from pvefleet.cluster import cluster_health, departure
 from pvefleet.cluster import detached_tasks as detached_rules
 from pvefleet.cluster import expected_votes as expected
 from pvefleet.cluster.verdict import Check
-from pvefleet.core.words import listed
+from pvefleet.core.formatting import listed
 from pvefleet.engine import attempts
 from pvefleet.engine.procedure import REFUSED, Command, Step
 from pvefleet.facts.detached import FOLDER
@@ -112,11 +112,11 @@ def switch_step(
         reads=frozenset({Section.REPLICATION_CONFIG}),
         gate=(partial(cluster_health.pmxcfs_writable, node=through), *gate),
         # A job that does not run overwrites nothing.
-        recent=not on,
+        allow_cached_facts=not on,
         act=tuple(Command(through, ("pvesr", verb, job), COMMAND_SECONDS) for job in jobs),
         done=tuple(partial(check, job=job) for job in jobs),
-        within=WITHIN,
-        until=until,
+        timeout=WITHIN,
+        restored_by=until,
     )
 
 
@@ -188,7 +188,7 @@ def release_step(released: Sequence[tuple[str, str]], handover: Handover, given_
         gate=(writable, home),
         act=ha_commands.look_after(handover.through, dict(released), given_up),
         done=tuple(partial(ha_commands.has_state, sid=sid, state=state) for sid, state in released),
-        within=WITHIN,
+        timeout=WITHIN,
     )
     return Step(
         id="ha/ignore",
@@ -198,7 +198,7 @@ def release_step(released: Sequence[tuple[str, str]], handover: Handover, given_
         gate=(writable, partial(expected.absent_proven, names=(handover.lost,))),
         act=(ha_commands.ignore(handover.through, sids, given_up, key=handover.key),),
         done=(partial(takeover.left_by_ha, sids=sids, key=handover.key),),
-        within=WITHIN,
+        timeout=WITHIN,
         undo=back,
     )
 
@@ -221,7 +221,7 @@ def back_step(node: str, guests: Sequence[Relocated], handover: Handover) -> Ste
         ),
         act=tuple(_roll_back(one, handover) for one in guests),
         done=(partial(takeover.taken_back, node=node, guests=tuple(guests), lost=handover.lost, key=handover.key),),
-        within=VIEWS_SECONDS,
+        timeout=VIEWS_SECONDS,
     )
 
 
@@ -254,7 +254,7 @@ def take_step(guests: Sequence[Relocated], handover: Handover) -> Step:
         ),
         act=tuple(handover.take(guests)),
         done=(partial(takeover.gone_or_failed, guests=tuple(guests), lost=handover.lost, key=handover.key),),
-        within=VIEWS_SECONDS,
+        timeout=VIEWS_SECONDS,
         undo=_give_back_step(guests, handover),
     )
 
@@ -277,7 +277,7 @@ def _give_back_step(guests: Sequence[Relocated], handover: Handover) -> Step:
         ),
         act=(handover.move(guests, back=True),),
         done=(partial(takeover.still_on, node=handover.lost, vmids=tuple(one.vmid for one in guests)),),
-        within=VIEWS_SECONDS,
+        timeout=VIEWS_SECONDS,
     )
 
 
@@ -300,7 +300,7 @@ def unlock_step(guests: Sequence[Relocated], handover: Handover) -> Step:
         done=tuple(
             partial(takeover.unlocked_or_failed, guest=one, lost=handover.lost, key=handover.key) for one in guests
         ),
-        within=VIEWS_SECONDS,
+        timeout=VIEWS_SECONDS,
     )
 
 

@@ -18,14 +18,14 @@ def guest_rows(facts: ClusterFacts) -> tuple[GuestRow, ...]:
     strangers = outsiders(facts)
     rows: dict[tuple[int, str], GuestRow] = {}
     answered = set()
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         here = node.guests_here.value if node.guests_here else None
         if here is not None:
             # One outside the cluster says nothing of the guests that the cluster has in its name.
             if node.name not in strangers:
                 answered.add(node.name)
             rows.update({(row.vmid, row.node): row for row in _listed(node.name, here)})
-    members = [node for node in facts.seen if node.name not in strangers]
+    members = [node for node in facts.responding_nodes if node.name not in strangers]
     quorate_first = sorted(members, key=lambda node: not (node.quorum.value and node.quorum.value.quorate))
     owned = next((node.guests_owned.value for node in quorate_first if node.guests_owned.value), None)
     for guest in owned.guests if owned else ():
@@ -41,7 +41,7 @@ def guest_rows(facts: ClusterFacts) -> tuple[GuestRow, ...]:
 
 def _running(facts: ClusterFacts, owner: str, vmid: int, kind: str) -> tuple[GuestState, str]:
     """What the processes of a node say of a guest where its /etc/pve does not answer."""
-    node = next((node for node in facts.seen if node.name == owner), None)
+    node = next((node for node in facts.responding_nodes if node.name == owner), None)
     running = node.guest_processes.value if node and node.guest_processes else None
     if running is None:
         return GuestState.UNKNOWN, ""

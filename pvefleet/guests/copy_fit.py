@@ -11,8 +11,8 @@ from collections.abc import Collection, Iterable, Iterator
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import size
 from pvefleet.core.versions import numbers
-from pvefleet.core.words import size
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.findings.jobs import (
@@ -105,7 +105,7 @@ class _RoomForCopies:
         self._pools = pools(facts)
         self._pve_names = {node.name: node.pve_name for node in facts.nodes}
         self._without_zfs = {
-            node.name for node in facts.seen if node.zfs and node.zfs.datasets.kind is ProblemKind.ABSENT
+            node.name for node in facts.responding_nodes if node.zfs and node.zfs.datasets.kind is ProblemKind.ABSENT
         }
         self._needed: dict[tuple[str, str], list[tuple[str, int]]] = defaultdict(list)
 

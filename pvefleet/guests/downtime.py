@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 
-from pvefleet.core.words import listed, span
+from pvefleet.core.formatting import listed, span
 from pvefleet.guests.guest_marks import WORDS
 
 _EXACT_SECONDS = 600

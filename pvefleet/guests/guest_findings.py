@@ -13,7 +13,7 @@ from pvefleet.cluster.outside import HOW
 from pvefleet.cluster.reach import unread_nodes
 from pvefleet.cluster.status import GuestState
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import count
+from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.findings.guests import (
@@ -50,13 +50,15 @@ def reading_findings(facts: ClusterFacts, members: Membership) -> Iterator[Findi
     """Yield why something could not be read: nodes, their cluster file system, the sources of guests."""
     yield from unread_nodes(facts, members)
     yield from (one for one in node_findings(facts) if one.code.startswith("PMX"))
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         yield from unanswered(node, _observations(node))
 
 
 def not_understood(facts: ClusterFacts) -> bool:
     """Was the output of any source of guests not understood?"""
-    return any(seen.kind is ProblemKind.NOT_UNDERSTOOD for node in facts.seen for seen in _observations(node))
+    return any(
+        seen.kind is ProblemKind.NOT_UNDERSTOOD for node in facts.responding_nodes for seen in _observations(node)
+    )
 
 
 def guest_findings(
@@ -105,7 +107,7 @@ def guest_findings(
 
 def _stop(facts: ClusterFacts, vmid: int, name: str) -> tuple[str, ...]:
     """Return what stops a guest on a node also where that lacks its configuration: ``qm`` and ``pct`` refuse then."""
-    processes = next((node.guest_processes for node in facts.seen if node.name == name), None)
+    processes = next((node.guest_processes for node in facts.responding_nodes if node.name == name), None)
     if processes and processes.value and vmid in processes.value.containers:
         return "lxc-stop", "-n", str(vmid)
     return "systemctl", "stop", f"{vmid}.scope"

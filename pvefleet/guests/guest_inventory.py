@@ -58,13 +58,19 @@ class _ConfigCopy:
 def guest_inventory(facts: ClusterFacts) -> GuestInventory:
     """Return the guests of *facts*, which hold GUEST_CONFIGS, and GUESTS where states are wanted."""
     members, strangers = membership(facts), outsiders(facts)
-    cluster = _Resolver(facts, [node for node in facts.seen if node.name not in strangers], members).inventory()
+    cluster = _Resolver(
+        facts, [node for node in facts.responding_nodes if node.name not in strangers], members
+    ).inventory()
     if not strangers:
         return cluster
-    found = {node.name: _alone(facts, node, strangers[node.name]) for node in facts.seen if node.name in strangers}
+    found = {
+        node.name: _alone(facts, node, strangers[node.name])
+        for node in facts.responding_nodes
+        if node.name in strangers
+    }
     if not members.peers:
         return beside_one_another(found, strangers)
-    running = {node.name: _runs(node) for node in facts.seen}
+    running = {node.name: _runs(node) for node in facts.responding_nodes}
     return with_machines(cluster, found, strangers, running)
 
 

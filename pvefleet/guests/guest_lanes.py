@@ -59,7 +59,7 @@ class PlacedGuest:
 
         An operator is shown *note* in place of *argv*. For *mend* see :class:`Queued`.
         """
-        queued = Queued(self.task, TASK_SECONDS, most, revocable=True, mend=tuple(mend))
+        queued = Queued(self.task, TASK_SECONDS, most, revocable=True, on_failure=tuple(mend))
         return Command(self.node, tuple(argv), BEGIN_SECONDS, note=note, queued=queued)
 
     def lane(self, steps: Sequence[Step], limits: Limits, *, ahead: int = _AHEAD) -> Lane:

@@ -10,7 +10,7 @@ from parsers.task_index import Task
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.detached_tasks import idle, task_on
-from pvefleet.cluster.verdict import MET, Verdict, lost, unmet
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_marks import MarkedGuest
 from pvefleet.guests.guest_inventory import CLONES, CONSOLES, OF_CLONES, held_by_backup
@@ -34,7 +34,7 @@ class _Index:
 
 @cached_per_facts
 def _index(facts: ClusterFacts) -> _Index:
-    said = [(node.name, node.marks) for node in facts.seen if node.marks]
+    said = [(node.name, node.marks) for node in facts.responding_nodes if node.marks]
     return _Index(
         {(name, guest.vmid): guest for name, marks in said for guest in marks.guests.value or ()},
         frozenset().union(*(marks.syncing.value or () for _, marks in said)),
@@ -58,18 +58,20 @@ def free(facts: ClusterFacts, *, node: str, vmid: int, but: tuple[str, ...] = ()
         return writable
     guest = marked(facts, node=node, vmid=vmid)
     if guest is None:
-        seen = any(one.marks and one.marks.guests.value is not None for one in facts.seen if one.name == node)
+        seen = any(
+            one.marks and one.marks.guests.value is not None for one in facts.responding_nodes if one.name == node
+        )
         if not seen:
             return unmet(f"the guests on {node} could not be read")
-        return lost(f"guest {vmid} is no longer on {node}")
+        return failed_permanently(f"guest {vmid} is no longer on {node}")
     name = f"{WORDS[guest.type]} {vmid}"
     if guest.conf is None:
-        return lost(f"the configuration of {name} could not be parsed: {guest.problem}")
+        return failed_permanently(f"the configuration of {name} could not be parsed: {guest.problem}")
     lock = guest.conf.get("lock")
     if lock and workers(facts, guest):
         return unmet(f"{name} is locked ({lock})")
     if lock and lock not in but:
-        return lost(f"{name} is locked ({lock}), but no task is running for it")
+        return failed_permanently(f"{name} is locked ({lock}), but no task is running for it")
     return unmet(f"{name} is being replicated") if vmid in _index(facts).syncing else MET
 
 
@@ -129,18 +131,18 @@ def went_well(facts: ClusterFacts, *, node: str, vmid: int, task: str, name: str
         as_before = lacks_snapshot if takes else has_snapshot
         if idle(facts, node=node, task=task).met and as_before(facts, node=node, vmid=vmid, name=name).met:
             why = f"task {task} did not start on {node}"
-            return Verdict(False, why, final=True, undone=True, passes=True, twice=True)
+            return Verdict(False, why, final=True, undone=True, transient=True, needs_second_poll=True)
         return MET
     if not found.failure:
         return unmet(found.said or "the task is queued")
     again = passes(found.failure)
     guest = marked(facts, node=node, vmid=vmid)
     if guest is not None and guest.conf is not None and not _snapstate(guest, name):
-        return lost(found.failure, undone=True, passes=again)
+        return failed_permanently(found.failure, undone=True, transient=again)
     lock = guest.conf.get("lock") if guest and guest.conf else None
     half = _HALF.get(_snapstate(guest, name) or "") if guest else None
     left = f"the guest remains locked ({lock})" if lock else half
-    return lost(f"{found.failure}; {left}" if left else found.failure, passes=again)
+    return failed_permanently(f"{found.failure}; {left}" if left else found.failure, transient=again)
 
 
 def passes(failure: str) -> bool:

@@ -12,7 +12,7 @@ from functools import partial
 
 from pvefleet.cluster.status import GuestState
 from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
-from pvefleet.core.words import count, listed
+from pvefleet.core.formatting import count, listed
 from pvefleet.engine.procedure import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -53,11 +53,11 @@ def verification_step(
         title=f"verify that {_describe(promises)}",
         reads=READS,
         gate=(partial(_no_guest_in_transition, promises=tuple(promises)),),
-        patience=_TRANSITION_TIMEOUT,
+        gate_timeout=_TRANSITION_TIMEOUT,
         act=(),
         done=(partial(_as_promised_or_in_transition, promises=tuple(promises)),),
-        within=timeout,
-        once=True,
+        timeout=timeout,
+        trust_journal=True,
         atomic=True,
         verifies=True,
     )
@@ -99,7 +99,7 @@ def as_promised_after_task(facts: ClusterFacts, *, task_ended: Check, promise: G
 def _as_promised_or_in_transition(facts: ClusterFacts, *, promises: Sequence[GuestPromise]) -> Verdict:
     """Check the promises. If a transition outlasts the step's timeout, the engine returns to the gate and waits."""
     found = deviations(facts, promises)
-    return replace(_verdict(found), passes=_in_transition(found))
+    return replace(_verdict(found), transient=_in_transition(found))
 
 
 def _no_guest_in_transition(facts: ClusterFacts, *, promises: Sequence[GuestPromise]) -> Verdict:
@@ -124,7 +124,9 @@ def _verdict(found: Sequence[Deviation]) -> Verdict:
     if others := ordered[_MAX_EXPLAINED:]:
         reasons.append(f"also not in the planned state: {listed([deviation.promise.label for deviation in others])}")
     worst = ordered[0].outlook
-    return Verdict(False, "; ".join(reasons), final=worst <= Outlook.AT_REST, twice=worst is Outlook.AT_REST)
+    return Verdict(
+        False, "; ".join(reasons), final=worst <= Outlook.AT_REST, needs_second_poll=worst is Outlook.AT_REST
+    )
 
 
 def _describe(promises: Sequence[GuestPromise]) -> str:

@@ -110,7 +110,7 @@ class _Observer:
         self._active_tasks: dict[int | str, str] = {}
         """The running task by guest ID; by node name for a task that handles all guests of that node."""
         self._finished_tasks: dict[int | None, list[_FinishedTask]] = {}
-        for node in facts.seen:
+        for node in facts.responding_nodes:
             if not (node.guest_tasks and (listing := node.guest_tasks.value)):
                 continue
             self._tasks_read.add(node.name)
@@ -164,7 +164,7 @@ class _Observer:
         if guest.state is not GuestState.UNKNOWN:
             return f"{promise.label} is {guest.detail} on {guest.node}"
         node = self._nodes.get(guest.node)
-        cause = "did not report it" if node and node.read else "did not respond"
+        cause = "did not report it" if node and node.responded else "did not respond"
         return f"the state of {promise.label} is unknown because {guest.node} {cause}"
 
     def _judge_ha(self, promise: GuestPromise, guest: Guest | None) -> tuple[Outlook | None, str]:

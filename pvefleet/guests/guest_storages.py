@@ -116,7 +116,7 @@ def _risks(
     for guest in guests:
         used[guest.node].update(_used(guest, memory))
     found = {}
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         if node.name not in used or not cluster_health.pmxcfs_writable(facts, node=node.name).met:
             continue
         read = node.room.storages.value if node.room else None
@@ -143,6 +143,6 @@ def _coming(facts: ClusterFacts, guests: Iterable[Guest], memory: Memory) -> Map
             continue
         name, size = memory[guest.vmid]
         shared = name in known and is_shared(known[name])
-        for node in [one.name for one in facts.seen] if shared else [guest.node]:
+        for node in [one.name for one in facts.responding_nodes] if shared else [guest.node]:
             sums[node, name] = sums.get((node, name), 0) + size
     return sums

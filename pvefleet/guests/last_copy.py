@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import span
+from pvefleet.core.formatting import span
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.jobs import LAST_COPY_WOULD_GO
 from pvefleet.guests.copies import latest_common
@@ -196,7 +196,9 @@ class _Ground:
 
 @cached_per_facts
 def _ground(facts: ClusterFacts) -> _Ground:
-    without = {node.name: _EMPTY for node in facts.seen if node.zfs is not None and has_no_zfs(node.zfs.datasets)}
+    without = {
+        node.name: _EMPTY for node in facts.responding_nodes if node.zfs is not None and has_no_zfs(node.zfs.datasets)
+    }
     return _Ground(view(facts), {**without, **pools(facts)})
 
 

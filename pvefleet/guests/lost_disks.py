@@ -13,7 +13,7 @@ from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import span
+from pvefleet.core.formatting import span
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.replication import DISKS_GONE_COPIES_LEFT
 from pvefleet.guests.copies import latest_common

@@ -76,7 +76,7 @@ def _view(facts: ClusterFacts) -> ReplicationView:
 
 
 def _pool(facts: ClusterFacts, node: str) -> Pool | None:
-    seen = next((one.zfs for one in facts.seen if one.name == node), None)
+    seen = next((one.zfs for one in facts.responding_nodes if one.name == node), None)
     if seen is None or seen.datasets.value is None or seen.snapshots.value is None:
         return None
     snapshots: dict[str, list[VolumeSnapshot]] = {}

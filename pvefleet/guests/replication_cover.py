@@ -17,7 +17,7 @@ from parsers.replication_cfg import ReplicationJob
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.ha_view import HaView
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import count
+from pvefleet.core.formatting import count
 from pvefleet.findings.replication import COPY_LACKS_VOLUME, HA_NODE_WITHOUT_COPY, NOT_REPLICATED, VOLUME_NOT_REPLICABLE
 from pvefleet.guests.replication_view import ReplicationView
 

@@ -121,7 +121,9 @@ def replication_view(facts: ClusterFacts, members: Membership) -> ReplicationVie
         names={vmid: conf.get("name") or conf.get("hostname") or "" for vmid, conf in configs.items()},
         configs=configs,
         storages=_storages(ordered),
-        owners={node.name: owner for node in facts.seen if (owner := _owner(node, members, aliases)) is not None},
+        owners={
+            node.name: owner for node in facts.responding_nodes if (owner := _owner(node, members, aliases)) is not None
+        },
         nodes=peers or None,
         listed=frozenset(node.name for node in facts.nodes) | (peers if facts.here else frozenset()),
     )
@@ -130,7 +132,7 @@ def replication_view(facts: ClusterFacts, members: Membership) -> ReplicationVie
 def _speakers(facts: ClusterFacts, members: Membership) -> tuple[NodeFacts, ...]:
     """Return the nodes that were read in the order in which they speak for the cluster: the quorate partition first."""
     rank = {name: number for number, part in enumerate(members.partitions) for name in part.viewers}
-    return tuple(sorted(facts.seen, key=lambda node: rank.get(node.name, len(rank))))
+    return tuple(sorted(facts.responding_nodes, key=lambda node: rank.get(node.name, len(rank))))
 
 
 def _renamed(job: ReplicationJob, aliases: Mapping[str, str]) -> ReplicationJob:

@@ -20,7 +20,7 @@ from difflib import get_close_matches
 from enum import StrEnum
 
 from pvefleet.core.errors import UsageError
-from pvefleet.core.words import count
+from pvefleet.core.formatting import count
 
 _DIGITS = re.compile(r"[0-9]+")
 _RANGE = re.compile(r"([0-9]+)-([0-9]+)")

@@ -23,7 +23,7 @@ OWN = frozenset({"__base__", "__migration__", "vzdump"})
 @cached_per_facts
 def pools(facts: ClusterFacts) -> Mapping[str, Pool]:
     """Return the pools of every node whose pools were read."""
-    found = {node.name: pool_of(facts, node.name) for node in facts.seen if node.zfs}
+    found = {node.name: pool_of(facts, node.name) for node in facts.responding_nodes if node.zfs}
     return {name: pool for name, pool in found.items() if pool is not None}
 
 

@@ -17,7 +17,7 @@ from pvefleet.cluster.node_health import unanswered
 from pvefleet.cluster.quorum import quorum_row
 from pvefleet.cluster.status import GuestState
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import count, listed, size
+from pvefleet.core.formatting import count, listed, size
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.ha import GUEST_BOUND_TO_ITS_NODE, NODE_TOO_SMALL
 from pvefleet.findings.kind import Named
@@ -33,7 +33,7 @@ from pvefleet.ha.forecast import Outcome
 from pvefleet.ha.ha_conflicts import shortened
 from pvefleet.ha.ha_placement import held
 from pvefleet.ha.hardware_watchdog import watchdog_findings
-from pvefleet.ha.rule_wish import sid_of
+from pvefleet.ha.rule_request import sid_of
 
 _STARTS = frozenset({None, "enabled", "started"})
 """Configured states with which HA keeps a guest running."""
@@ -78,7 +78,7 @@ def best_practices(facts: ClusterFacts, members: Membership, *, reported: Collec
         yield from _storages(facts, protected)
         yield from _devices(facts, protected)
         yield from _other_needs(facts, protected)
-        for node in facts.seen:
+        for node in facts.responding_nodes:
             if node.room:
                 yield from unanswered(node, (node.room.machinery, node.room.storages, node.room.mappings))
 
@@ -110,7 +110,11 @@ def _room(facts: ClusterFacts, members: Membership, ha: HaView, protected: Seque
     findings of their own.
     """
     whole = all(agent.member and ha.node_states.get(agent.name, "online") == "online" for agent in ha.agents)
-    free = {node.name: node.room.machinery.value.free for node in facts.seen if node.room and node.room.machinery.value}
+    free = {
+        node.name: node.room.machinery.value.free
+        for node in facts.responding_nodes
+        if node.room and node.room.machinery.value
+    }
     if not whole or not free or (ha.manager and ha.manager.disarm):
         return
     nodes, quorum = ha.available or frozenset(), quorum_row(facts, members)
@@ -204,7 +208,7 @@ def _working(facts: ClusterFacts) -> Mapping[str, frozenset[str]]:
     """Return the storages that work on each node that said so."""
     return {
         node.name: frozenset(one.name for one in node.room.storages.value if one.status == "active")
-        for node in facts.seen
+        for node in facts.responding_nodes
         if node.room and node.room.storages.value is not None
     }
 
@@ -244,7 +248,9 @@ def _storages(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[
 def _devices(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[Finding]:
     """Yield mapped devices that a node lacks on which HA may start their guests."""
     aliases = {node.pve_name: node.name for node in facts.nodes}
-    mappings = next((node.room.mappings.value for node in facts.seen if node.room and node.room.mappings.value), ())
+    mappings = next(
+        (node.room.mappings.value for node in facts.responding_nodes if node.room and node.room.mappings.value), ()
+    )
     having = {one.name: frozenset(aliases.get(node, node) for node in one.nodes) for one in mappings}
     for name, users in _users(protected, lambda one: [device.name for device in one.wants.mapped]):
         there = having.get(name)
@@ -265,7 +271,11 @@ def _devices(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[F
 
 def _other_needs(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[Finding]:
     """Yield the nodes that lack a bridge, a file, a CPU feature or the QEMU version for a guest that HA may start."""
-    nodes = {node.name: target_node(facts, node.name) for node in facts.seen if node.room and node.room.machinery.value}
+    nodes = {
+        node.name: target_node(facts, node.name)
+        for node in facts.responding_nodes
+        if node.room and node.room.machinery.value
+    }
     doubts: dict[int, list[Doubt]] = defaultdict(list)
     unfit: dict[str, dict[str, str]] = defaultdict(dict)
     for guest in protected:

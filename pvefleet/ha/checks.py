@@ -137,7 +137,7 @@ def _last_failover(facts: ClusterFacts) -> tuple[FailoverRow | None, tuple[str, 
     aliases = {node.pve_name: node.name for node in facts.nodes}
     read = {
         node.name: node.ha.failovers.value
-        for node in facts.seen
+        for node in facts.responding_nodes
         if node.ha and node.ha.failovers and node.ha.failovers.value is not None
     }
     last = max((one for failovers in read.values() for one in failovers), key=lambda one: one.at, default=None)

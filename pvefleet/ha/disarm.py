@@ -12,8 +12,8 @@ from pvefleet.cluster.stopped_agents import is_told
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import named
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.evidence.checks import sentence
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -80,7 +80,7 @@ class DisarmHa(_SwitchHa):
         return f"disarm HA by stopping the LRM and CRM on {nodes}; guests keep running without HA protection"
 
     @property
-    def idle(self) -> str:
+    def nothing_to_do_reason(self) -> str:
         """Why nothing has to be done."""
         return "HA is already disarmed or has no resources"
 
@@ -95,7 +95,7 @@ class DisarmHa(_SwitchHa):
         """State that the guests lose their HA protection."""
         return ("no downtime; HA does not restart or recover any guest until it is armed again",)
 
-    def told(self, premise: Premise) -> tuple[str, ...]:
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
         """Return how long it stays so, and what must not be done meanwhile."""
         ways = (f"HA recovers no guests until you arm it again: {PROGRAM} ha.arm",)
         if not premise.services or self.mode == "ignore":
@@ -106,7 +106,7 @@ class DisarmHa(_SwitchHa):
             "kills its running HA guests.",
         )
 
-    def instead(self, step: str) -> tuple[str, ...]:  # noqa: ARG002
+    def alternatives(self, step: str) -> tuple[str, ...]:  # noqa: ARG002
         """Return what to do about an agent that does not stop."""
         return (
             "Never kill an LRM: the watchdog would reset its node. An LRM does not stop while HA is migrating one of "
@@ -119,7 +119,7 @@ class DisarmHa(_SwitchHa):
         if premise.used and not premise.disarmed:
             step = disarmed_ha.disarm_step(premise.through, self.mode, stops=premise.services)
             back = disarmed_ha.arm_step(premise.through, starts=premise.services)
-            yield Lane((replace(step, standing=True, undo=back),))
+            yield Lane((replace(step, temporary=True, undo=back),))
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,7 +152,7 @@ class ArmHa(_SwitchHa):
         )
 
     @property
-    def idle(self) -> str:
+    def nothing_to_do_reason(self) -> str:
         """Why nothing has to be done."""
         return "HA is already armed"
 
@@ -174,7 +174,7 @@ class ArmHa(_SwitchHa):
         )
 
     @property
-    def words(self) -> Mapping[str, OperatorStatement]:
+    def operator_statements(self) -> Mapping[str, OperatorStatement]:
         """What the operator states of each node."""
         return {node: OperatorStatement(sentence(node), how) for node, how in self.off}
 
@@ -190,7 +190,7 @@ class ArmHa(_SwitchHa):
             stopping=[promise.sid for promise in premise.promises if not promise.running],
         )
 
-    def told(self, premise: Premise) -> tuple[str, ...]:
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
         """Return how guests are recovered that HA leaves with their dead node."""
         return tuple(
             f"{sid} stays frozen because its node is down. To have HA recover it, run ha-manager set {sid} --state "
@@ -204,7 +204,7 @@ class ArmHa(_SwitchHa):
         if premise.disarmed:
             # Nobody waits for a node that is away: whoever arms HA wants to know now.
             step = disarmed_ha.arm_step(premise.through, starts=premise.services)
-            yield Lane((replace(step, patience=0.0, atomic=True), *guest_state.verification_step(premise.promises)))
+            yield Lane((replace(step, gate_timeout=0.0, atomic=True), *guest_state.verification_step(premise.promises)))
 
 
 def _pending_changes(facts: ClusterFacts, view: HaView) -> Iterator[GuestPromise]:

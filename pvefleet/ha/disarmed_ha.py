@@ -43,7 +43,7 @@ def findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield each node whose manager cannot be told to disarm HA, where it has to be: the office may move there."""
     if not needed(facts):
         return
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         version = node.version.value.version if node.version.value else ""
         if version and stopped_ha.is_older(version):
             message = f"{node.name} runs Proxmox VE {version}, whose CRM does not support the disarm-ha command"
@@ -59,7 +59,7 @@ def around(steps: Iterable[Step], *, through: str) -> tuple[Step, ...]:
     if not through:
         return tuple(steps)
     arm = arm_step(through)
-    return (replace(disarm_step(through), until=arm.id), *steps, arm)
+    return (replace(disarm_step(through), restored_by=arm.id), *steps, arm)
 
 
 def disarm_step(through: str, mode: str = "freeze", *, stops: Sequence[str] = ()) -> Step:
@@ -74,17 +74,17 @@ def disarm_step(through: str, mode: str = "freeze", *, stops: Sequence[str] = ()
         id="ha/disarm",
         title="disarm HA: guests keep running, fencing and recovery are suspended",
         reads=_READS,
-        gate=(cluster_health.members_whole, cluster_health.ha_settled, calm),
+        gate=(cluster_health.all_nodes_are_members, cluster_health.ha_settled, calm),
         act=(Command(through, ("ha-manager", "crm-command", "disarm-ha", mode), _SECONDS),),
         done=(cluster_health.disarmed,),
-        within=_WITHIN,
+        timeout=_WITHIN,
     )
     if not stops:
         return step
     ignoring = mode == "ignore"
     return replace(
         step,
-        gate=(cluster_health.members_whole, stopped_ha.may_stop, calm),
+        gate=(cluster_health.all_nodes_are_members, stopped_ha.may_stop, calm),
         act=(*((kept_states.ignore(through),) if ignoring else ()), *stopped_ha.stop(stops)),
         done=(stopped_ha.stopped, *((kept_states.all_ignored,) if ignoring else ())),
     )
@@ -103,11 +103,11 @@ def arm_step(through: str, *, starts: Sequence[str] = ()) -> Step:
         reads=_READS,
         gate_reads=frozenset({Section.EVIDENCE}),
         gate=(may_arm, partial(cluster_health.pmxcfs_writable, node=through)),
-        patience=_PATIENCE,
+        gate_timeout=_PATIENCE,
         act=(Command(through, ("ha-manager", "crm-command", "arm-ha"), _SECONDS),),
         done=(armed_again,),
         settled=(agents_back, guests_watched),
-        within=_WITHIN + _MANAGER_LOCK_TIMEOUT,
+        timeout=_WITHIN + _MANAGER_LOCK_TIMEOUT,
     )
     if not starts:
         return step
@@ -128,7 +128,7 @@ def may_arm(facts: ClusterFacts) -> Verdict:
     for node in facts.nodes:
         if node.name in away:
             continue
-        if not node.read:
+        if not node.responded:
             return unmet(f"{node.name} could not be read: {node.error.message if node.error else 'no response'}")
         status = node.quorum.value
         if status is None:

@@ -20,7 +20,7 @@ from pvefleet.guests.node_fit import can_migrate, can_recover
 from pvefleet.ha.forecast import Fate, Outcome, forecast
 from pvefleet.ha.guest_steps import release
 from pvefleet.ha.node_choice import Load, Size, bonds
-from pvefleet.ha.rule_wish import sid_of
+from pvefleet.ha.rule_request import sid_of
 
 BASIC, STATIC = "basic", "static"
 _COUNTS_ALL_SINCE = (9, 1, 7)
@@ -66,7 +66,7 @@ def estimate(
 
 def _machines(facts: ClusterFacts, online: frozenset[str]) -> Mapping[str, Size] | None:
     """Return what every one of these nodes has; None where one was not seen, as the manager compares all or none."""
-    seen = {node.name: node.room.machinery.value for node in facts.seen if node.room}
+    seen = {node.name: node.room.machinery.value for node in facts.responding_nodes if node.room}
     found = {name: Size(one.cpus, one.memory) for name, one in seen.items() if one and name in online}
     return found if found.keys() == online else None
 
@@ -92,7 +92,7 @@ def _number(text: str | None) -> float:
 
 def _counts_all(facts: ClusterFacts, view: HaView) -> bool:
     manager = view.manager.master_node if view.manager else None
-    return any(release(node) >= _COUNTS_ALL_SINCE for node in facts.seen if node.name == manager)
+    return any(release(node) >= _COUNTS_ALL_SINCE for node in facts.responding_nodes if node.name == manager)
 
 
 def fit_of(facts: ClusterFacts, guest: Guest, outcome: Outcome) -> Fit:

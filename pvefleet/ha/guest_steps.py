@@ -13,7 +13,7 @@ from parsers.ha_resources_cfg import HaResource
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.verdict import MET, Verdict, lost, unmet
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.section import Section
@@ -103,7 +103,7 @@ def obeyed(facts: ClusterFacts, *, sid: str, state: str) -> Verdict:
     if service is None:
         return unmet(f"the CRM does not manage {sid} yet")
     if service.state == "error":
-        return lost(f"HA resource {sid} is in error state")
+        return failed_permanently(f"HA resource {sid} is in error state")
     wanted = STARTED if state == STARTED else STOPPED
     if service.state != wanted:
         return unmet(f"HA resource {sid} is in state {service.state}")
@@ -122,7 +122,9 @@ def writer(facts: ClusterFacts, view: HaView) -> str:
     It is one with the newest release: an older one drops what it does not know from the files that it writes.
     """
     able = {
-        node.name: release(node) for node in facts.seen if cluster_health.pmxcfs_writable(facts, node=node.name).met
+        node.name: release(node)
+        for node in facts.responding_nodes
+        if cluster_health.pmxcfs_writable(facts, node=node.name).met
     }
     newest = [name for name, release in able.items() if release == max(able.values())]
     master = view.manager.master_node if view.manager else None
@@ -152,7 +154,7 @@ def _change(guests: Sequence[HaGuest], through: str, id: str, title: str, undo: 
         act=tuple(_commands(guests, through)),
         done=tuple(partial(has_settings, sid=one.sid, wanted=one.after) for one in guests),
         settled=tuple(partial(obeyed, sid=one.sid, state=one.after.state if one.after else "") for one in guests),
-        within=_UNTIL_STOPPED if stops else _WITHIN,
+        timeout=_UNTIL_STOPPED if stops else _WITHIN,
         undo=undo,
     )
 

@@ -244,8 +244,8 @@ def around(
         act=(ignore(through, (sid,), given_up),),
         done=(partial(left, sid=sid) if given_up else gone,),
         settled=(partial(let_go, sid=sid),),
-        within=_WITHIN,
-        until=f"ha/back/{sid}",
+        timeout=_WITHIN,
+        restored_by=f"ha/back/{sid}",
     )
     back = Step(
         id=f"ha/back/{sid}",
@@ -254,6 +254,6 @@ def around(
         gate=(writable,),
         act=look_after(through, {sid: state}, given_up),
         done=(partial(has_state, sid=sid, state=state),),
-        within=_WITHIN,
+        timeout=_WITHIN,
     )
     return (ignored, *steps, back)

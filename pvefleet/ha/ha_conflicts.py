@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from pvefleet.cluster.ha_status import NodePriority, RuleKind
-from pvefleet.core.words import count
+from pvefleet.core.formatting import count
 
 Key = tuple[RuleKind, str]
 """What tells a rule or group from all others: a group and a rule may have the same name."""

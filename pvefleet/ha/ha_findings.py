@@ -9,7 +9,7 @@ from pvefleet.cluster.ha_status import HaNodeRow, HaServiceRow, Maintenance, Man
 from pvefleet.cluster.ha_view import DRIFT_SECONDS, SILENT_SECONDS, Agent, HaView
 from pvefleet.cluster.stopped_agents import by_stopping
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import count
+from pvefleet.core.formatting import count
 from pvefleet.findings.ha import (
     FENCING_LATE,
     HA_AGENT_LOST_LOCK,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.verdict import MET, Verdict, lost, unmet
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.engine.procedure import REFUSED, Command
 from pvefleet.facts.cluster_facts import ClusterFacts
 
@@ -73,7 +73,7 @@ def carries_out(facts: ClusterFacts, *, sid: str) -> Verdict:
     if service is None:
         return unmet(f"the CRM does not manage {sid}")
     if service.state == "error":
-        return lost(f"HA resource {sid} is in error state")
+        return failed_permanently(f"HA resource {sid} is in error state")
     if service.state != wanted:
         return unmet(f"HA resource {sid} is in state {service.state}, in which the CRM drops commands")
     return MET
@@ -100,4 +100,4 @@ def is_on(facts: ClusterFacts, *, sid: str, node: str) -> Verdict:
     if orders is not None and orders.changed_at is not None and (orders.lines or taken <= orders.changed_at):
         return unmet("the CRM is still processing its command queue")
     why = f"HA did not move {sid}; see the migration task log on {service.node}"
-    return Verdict(False, why, final=True, twice=True)
+    return Verdict(False, why, final=True, needs_second_poll=True)

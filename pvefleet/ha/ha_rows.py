@@ -120,7 +120,7 @@ def _moving_seconds(facts: ClusterFacts) -> dict[tuple[str, int], float]:
     """Return how long each migration that was seen has been running, by the node it runs on and the guest."""
     return {
         (node.name, one.vmid): node.ha.clock - one.since
-        for node in facts.seen
+        for node in facts.responding_nodes
         if node.ha and node.ha.moving.value
         for one in node.ha.moving.value
     }

@@ -11,7 +11,7 @@ from pvefleet.cluster.ha_view import HaView
 from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.node_health import unanswered
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import count
+from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HaFacts
 from pvefleet.facts.observation import ProblemKind, Seen
@@ -122,7 +122,7 @@ def copy_findings(facts: ClusterFacts, view: HaView) -> Iterator[Finding]:
     if view.files is None:
         return
     speaks = dict(view.files.digests)
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         files = node.ha.files.value if node.ha else None
         if files is None or node.name == view.speaker:
             continue
@@ -138,7 +138,7 @@ def copy_findings(facts: ClusterFacts, view: HaView) -> Iterator[Finding]:
 
 def source_findings(facts: ClusterFacts, view: HaView) -> Iterator[Finding]:
     """Yield what could not be read or understood. All nodes hold the same files: the speaker's are told of once."""
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         if node.ha is not None:
             yield from unanswered(node, _observations(node.ha, speaks=node.name == view.speaker))
 

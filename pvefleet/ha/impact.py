@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pvefleet.cluster.run import GuestMove
-from pvefleet.core.words import listed
+from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.ha.forced_stop import shutdown_warning
-from pvefleet.ha.rule_wish import sid_of
+from pvefleet.ha.rule_request import sid_of
 
 
 def of_state_changes(*, starting: Sequence[str] = (), stopping: Sequence[str] = ()) -> tuple[str, ...]:

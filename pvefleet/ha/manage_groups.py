@@ -20,8 +20,8 @@ from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.ha import estimate, guest_steps, impact, rule_moves, rule_steps
 from pvefleet.ha.guest_steps import HaGuest, HaSettings, settings_of
 from pvefleet.ha.manage_rules import READS
+from pvefleet.ha.rule_request import RuleWish, wished_group, wished_guests
 from pvefleet.ha.rule_settings import RuleSettings, groups, require_groups, with_group
-from pvefleet.ha.rule_wish import RuleWish, wished_group, wished_guests
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,8 +11,8 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.status import GuestState
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import count, listed
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -31,8 +31,8 @@ from pvefleet.guests.snapshot_disks import jobs_of, view
 from pvefleet.ha import guest_steps, impact, rule_steps
 from pvefleet.ha.guest_steps import DEFAULTS, DISABLED, IGNORED, STARTED, STOPPED, HaGuest, HaSettings
 from pvefleet.ha.ha_shutdown import shutdown_finding
+from pvefleet.ha.rule_request import not_an_ha_resource, sid_of
 from pvefleet.ha.rule_steps import RuleChange
-from pvefleet.ha.rule_wish import not_an_ha_resource, sid_of
 
 _RUN_STATE = {GuestState.RUNNING: STARTED, GuestState.STOPPED: STOPPED}
 

@@ -22,8 +22,8 @@ from pvefleet.ha.guest_steps import writer
 from pvefleet.ha.ha_conflicts import shortened
 from pvefleet.ha.ha_placement import followed, judge
 from pvefleet.ha.ha_rule_findings import rule_findings
+from pvefleet.ha.rule_request import RuleWish, wished_rule
 from pvefleet.ha.rule_settings import RuleSettings, require_rules, rules, with_rules
-from pvefleet.ha.rule_wish import RuleWish, wished_rule
 
 _MOST_RULES = 4
 READS = frozenset(

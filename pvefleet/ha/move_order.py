@@ -144,14 +144,14 @@ class MoveOrder:
             title=f"{self.verb} {', '.join(sids)} to {node} through HA: {how}",
             reads=guest_state.READS,
             gate=(ha_orders.takes_orders, *(partial(ha_orders.carries_out, sid=sid) for sid in sids)),
-            patience=_PATIENCE,
+            gate_timeout=_PATIENCE,
             act=(ha_orders.move(premise.through, self.verb, premise.sid, pve_name),),
             done=(partial(_has_moved, promise=promises[0]),),
             settled=(
                 partial(guest_state.guests_as_promised, promises=promises),
                 *(partial(_has_moved, promise=companion) for companion in promises[1:]),
             ),
-            within=_WITHIN,
+            timeout=_WITHIN,
             atomic=True,
         )
 
@@ -169,7 +169,7 @@ def _sid(facts: ClusterFacts, view: HaView, guest: str) -> str:
     if view.resources is None:
         raise Refused("the HA resource configuration could not be read")
     known = {str(vmid): f"{_KINDS[kind]}:{vmid}" for vmid, (_, kind) in (view.guests or {}).items()}
-    lists = [node.guests_here.value for node in facts.seen if node.guests_here and node.guests_here.value]
+    lists = [node.guests_here.value for node in facts.responding_nodes if node.guests_here and node.guests_here.value]
     named = [str(one.vmid) for here in lists for one in (*here.vms, *here.containers) if one.name == guest]
     if len(named) > 1:
         raise UsageError(f"several guests are named {guest}: {', '.join(named)}", hint="specify the VMID instead")

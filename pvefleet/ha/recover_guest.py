@@ -92,7 +92,7 @@ class RecoverGuest(Procedure[Premise]):
             return ()
         return (f"When the cause is fixed, start the guest: {PROGRAM} ha.set {self.guest} --state started",)
 
-    def instead(self, step: str) -> tuple[str, ...]:  # noqa: ARG002
+    def alternatives(self, step: str) -> tuple[str, ...]:  # noqa: ARG002
         """Return the other ways."""
         return (f"Choose another recovery option: {PROGRAM} ha.recover {self.guest}",)
 
@@ -149,7 +149,7 @@ class RecoverGuest(Procedure[Premise]):
             yield Lane((replace(_stopped(premise), atomic=True),))
         else:
             out = self.way == KEEP or premise.astray
-            first = replace(_out(premise) if out else _stopped(premise), until=_BACK, undo=None)
+            first = replace(_out(premise) if out else _stopped(premise), restored_by=_BACK, undo=None)
             if self.way == RESTART:
                 able = partial(unlocked, vmid=premise.vmid)
                 first = replace(first, gate=(*first.gate, able), gate_reads=frozenset({Section.GUEST_CONFIGS}))
@@ -213,10 +213,10 @@ def _back(premise: Premise, now: HaSettings | None) -> Step:
     return replace(
         step,
         gate=(*step.gate, cleared),
-        patience=_UNTIL_CLEARED,
+        gate_timeout=_UNTIL_CLEARED,
         done=(*step.done, partial(_taken_up, sid=premise.sid)),
         settled=(partial(_start_attempt_over, sid=premise.sid),),
-        within=_UNTIL_STARTED,
+        timeout=_UNTIL_STARTED,
         undo=None,
     )
 

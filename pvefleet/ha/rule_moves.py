@@ -27,5 +27,5 @@ def verified(steps: Sequence[Step], promises: Sequence[GuestPromise]) -> tuple[S
     if not promises:
         return tuple(steps)
     *before, last = steps
-    paused = replace(last, hold=_CRM_REACTS, within=last.within + _CRM_REACTS)
+    paused = replace(last, stable_for=_CRM_REACTS, timeout=last.timeout + _CRM_REACTS)
     return (*before, paused, *verification_step(promises))

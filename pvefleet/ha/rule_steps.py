@@ -117,7 +117,7 @@ def _change(name: str, before: RuleSettings | None, after: RuleSettings | None, 
         act=(Command(through, _argv(name, before, after, group=group), _SECONDS),),
         done=(partial(is_as, wanted=after),),
         settled=() if group or after is None else (partial(is_followed, name=name),),
-        within=_WITHIN,
+        timeout=_WITHIN,
     )
 
 

@@ -8,8 +8,8 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.perl_text import as_read_back
 from pvefleet.ha.manage_groups import AddGroup, SetGroup
 from pvefleet.ha.manage_rules import AddRule, SetRule
+from pvefleet.ha.rule_request import RuleWish
 from pvefleet.ha.rule_settings import NEGATIVE, POSITIVE
-from pvefleet.ha.rule_wish import RuleWish
 
 _NAME = re.compile(r"[a-z][a-z0-9_-]+", re.IGNORECASE)
 

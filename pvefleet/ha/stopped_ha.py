@@ -46,7 +46,7 @@ systemctl disable --now pve-ha-crm
 
 def can_be_told(facts: ClusterFacts) -> bool:
     """Has every node a release whose manager can be told to disarm HA? Any of them may become the manager."""
-    return all(node.version.value and not is_older(node.version.value.version) for node in facts.seen)
+    return all(node.version.value and not is_older(node.version.value.version) for node in facts.responding_nodes)
 
 
 def is_older(version: str) -> bool:

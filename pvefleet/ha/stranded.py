@@ -23,9 +23,9 @@ from pvefleet.ha.forecast import Fate
 from pvefleet.ha.guest_steps import HaSettings, settings_of
 from pvefleet.ha.ha_conflicts import Constraint
 from pvefleet.ha.ha_placement import followed
+from pvefleet.ha.rule_request import not_an_ha_resource, sid_of
 from pvefleet.ha.rule_settings import groups, rules, with_group, with_rules
 from pvefleet.ha.rule_steps import RuleChange
-from pvefleet.ha.rule_wish import not_an_ha_resource, sid_of
 
 READS = frozenset(
     {Section.QUORUM, Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG, Section.ROOM}

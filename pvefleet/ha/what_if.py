@@ -16,8 +16,8 @@ from pvefleet.cluster.status import GuestState
 from pvefleet.cluster.unread_sources import require_read
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import size
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import size
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.ha import GUESTS_WITHOUT_NODE, NODE_TOO_SMALL, REST_WITHOUT_QUORUM
 from pvefleet.guests.fit import Doubt, doubt_findings
@@ -27,9 +27,9 @@ from pvefleet.ha.estimate import Estimate, size_of
 from pvefleet.ha.forecast import Fate, Outcome
 from pvefleet.ha.ha_conflicts import shortened
 from pvefleet.ha.manage_rules import conflict_findings
+from pvefleet.ha.rule_request import RuleWish, known_nodes, sid_of, wished_rule
 from pvefleet.ha.rule_settings import require_rules, rules, with_rules
 from pvefleet.ha.rule_steps import told
-from pvefleet.ha.rule_wish import RuleWish, known_nodes, sid_of, wished_rule
 from pvefleet.ha.what_if_report import GuestFate, NodeFate, WhatIfReport
 
 _ESTIMATE = "assumes that nothing else fails, every guest starts, and no HA commands are issued"
@@ -59,7 +59,7 @@ def what_if(facts: ClusterFacts, supposed: Supposition) -> WhatIfReport:
     """Return what would become of the guests; *facts* hold HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM."""
     members = membership(facts)
     now = then = ha_view(facts, members)
-    if facts.seen and (now.resources is None or now.available is None):
+    if facts.responding_nodes and (now.resources is None or now.available is None):
         require_read(facts, "ha.files", "quorum", "members")
         raise Refused("the HA resources or the HA node states could not be read")
     aliases = {node.pve_name: node.name for node in facts.nodes}
@@ -153,7 +153,7 @@ def _nodes(facts: ClusterFacts, ha: HaView, guests: Sequence[GuestFate], gone: f
     known = {sid_of(guest): guest for guest in guest_inventory(facts).guests}
     running = {sid for sid, guest in known.items() if guest.state is GuestState.RUNNING}
     before = Counter(known[sid].node for sid in running)
-    memory = {node.name: node.room.machinery.value for node in facts.seen if node.room}
+    memory = {node.name: node.room.machinery.value for node in facts.responding_nodes if node.room}
     came: Counter[str] = Counter()
     left: Counter[str] = Counter()
     arriving: Counter[str] = Counter()

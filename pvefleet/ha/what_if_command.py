@@ -5,7 +5,7 @@ from __future__ import annotations
 from pvefleet.core.errors import UsageError
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.ha.rule_wish import RuleWish
+from pvefleet.ha.rule_request import RuleWish
 from pvefleet.ha.rules_command import add
 from pvefleet.ha.what_if import Supposition, what_if
 from pvefleet.ha.what_if_report import WhatIfReport

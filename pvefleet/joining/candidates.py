@@ -39,7 +39,7 @@ def candidates(entries: Sequence[NodeEntry], addresses: Iterable[str] = (), *, v
 
 def with_own_address(facts: ClusterFacts, chosen: Sequence[Candidate]) -> tuple[Candidate, ...]:
     """Return *chosen*; one without any link has what its own name resolves to there, as ``pvecm`` takes it."""
-    names = {node.name: node.preflight.names.value for node in facts.seen if node.preflight}
+    names = {node.name: node.preflight.names.value for node in facts.responding_nodes if node.preflight}
     own = {name: resolved[0].addresses for name, resolved in names.items() if resolved}
     return tuple(
         replace(one, links=((0, own[one.name][0]),)) if not one.links and own.get(one.name) else one for one in chosen

@@ -14,7 +14,7 @@ from pvefleet.cluster.detached_tasks import task_on
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.preflight import Candidate, Pairs, Standing
 from pvefleet.cluster.standing_checks import members, standing
-from pvefleet.cluster.verdict import MET, Verdict, first_unmet, lost, unmet
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.joining import JOIN_TAKEN_UP, ONLY_MEMBER_MAY_RESET, OWN_KEY_UNKNOWN
@@ -123,13 +123,13 @@ def half_listed(facts: ClusterFacts, *, node: str) -> Verdict:
 def taken_in(facts: ClusterFacts, *, node: str, task: str = TASK) -> Verdict:
     """Does the nodelist have the node, and the node the cluster's files? It never will where its task has failed."""
     seen = _node(facts, node)
-    if not seen.read:
+    if not seen.responded:
         return unmet(f"{node} could not be read: {seen.error.message if seen.error else 'no response'}")
     if standing(facts, node) in (Standing.MEMBER, Standing.AWAY):
         return MET
     found = task_on(facts, node=node, task=task)
     if found is not None and found.failure:
-        return lost(f"{node}: {found.failure}")
+        return failed_permanently(f"{node}: {found.failure}")
     return unmet(f"{node}: {found.said}" if found and found.said else f"{node} is not in a cluster yet")
 
 
@@ -149,7 +149,11 @@ def outdated(facts: ClusterFacts, *, node: str) -> bool:
     seen = _node(facts, node)
     own = seen.conf_running_file.value
     newest = max(
-        (one.conf_running_file.value.conf.config_version for one in facts.seen if one.conf_running_file.value),
+        (
+            one.conf_running_file.value.conf.config_version
+            for one in facts.responding_nodes
+            if one.conf_running_file.value
+        ),
         default=0,
     )
     return own is not None and seen.quorum.value is None and own.conf.config_version < newest
@@ -163,8 +167,8 @@ def inside(facts: ClusterFacts, *, node: str) -> Verdict:
     cluster = members(facts)
     if node not in {one.name for one in cluster.nodes}:
         return unmet(f"{node} is not in the cluster yet")
-    mine = (partial(cluster_health.links_whole, node=node), partial(cluster_health.pmxcfs_writable, node=node))
-    return first_unmet((cluster_health.members_whole, cluster_health.one_config, *mine), cluster)
+    mine = (partial(cluster_health.all_links_connected, node=node), partial(cluster_health.pmxcfs_writable, node=node))
+    return first_unmet((cluster_health.all_nodes_are_members, cluster_health.one_config, *mine), cluster)
 
 
 def certified(facts: ClusterFacts, *, node: str) -> Verdict:
@@ -211,7 +215,7 @@ def works(facts: ClusterFacts, *, node: str) -> Verdict:
         return unmet(f"{node} is not a quorate cluster member")
     blind = [
         one.name
-        for one in members(facts).seen
+        for one in members(facts).responding_nodes
         if (view := one.quorum.value) and view.quorate and peer.nodeid not in {member.nodeid for member in view.members}
     ]
     if blind:

@@ -81,12 +81,12 @@ class Create(Procedure[Premise]):
                     reads=frozenset({Section.TASKS}),
                     gate=(partial(idle, node=node, task=_TASK),),
                     # What starts it looks once more whether an earlier one still runs.
-                    recent=True,
+                    allow_cached_facts=True,
                     act=(detached.start(node, _TASK, native, seconds=_SECONDS),),
                     done=(partial(joining.taken_in, node=node, task=_TASK),),
                     settled=(partial(joining.inside, node=node), partial(idle, node=node, task=_TASK)),
                     watch=(detached.ended(node, _TASK, writable=True),),
-                    within=_SECONDS,
+                    timeout=_SECONDS,
                 ),
             )
         )

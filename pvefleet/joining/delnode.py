@@ -14,7 +14,7 @@ from functools import partial
 from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster import removal
 from pvefleet.cluster.verdict import Check
-from pvefleet.core.words import count
+from pvefleet.core.formatting import count
 from pvefleet.corosync.fallback import LOCK
 from pvefleet.engine.procedure import REFUSED, Command, Step
 from pvefleet.facts.section import Section
@@ -115,7 +115,7 @@ def delnode_step(
         ),
         done=(partial(removal.unlisted, pve_name=name, staying=leaving.staying),),
         settled=(partial(removal.well, staying=leaving.staying),),
-        within=within,
+        timeout=within,
     )
 
 
@@ -137,7 +137,7 @@ def clear_step(leaving: Leaving, *, within: float) -> Step:
     )
     title = f"remove the stale nodelist entry that an incomplete join of {node} left behind"
     done = (partial(joining.not_half_listed, node=node),)
-    return replace(step, id=f"clear/{node}", title=title, done=done, mends=True, recent=True)
+    return replace(step, id=f"clear/{node}", title=title, done=done, is_cleanup=True, allow_cached_facts=True)
 
 
 def unlist_step(leaving: Leaving, *, within: float) -> Step:

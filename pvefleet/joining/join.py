@@ -23,8 +23,8 @@ from pvefleet.cluster.timers import cluster_timers, configured, outlasting, time
 from pvefleet.cluster.totem import Timers
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import count, listed
 from pvefleet.engine.detached import ended
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -123,7 +123,7 @@ class Join(Procedure[Premise]):
         return f"join {', '.join(one.name for one in self.joiners)} to the cluster"
 
     @property
-    def idle(self) -> str:
+    def nothing_to_do_reason(self) -> str:
         """Why nothing has to be done, where there is no step."""
         return f"the cluster already includes {', '.join(one.name for one in self.joiners)}"
 
@@ -133,7 +133,7 @@ class Join(Procedure[Premise]):
         return f"{PROGRAM} cluster.status"
 
     @property
-    def dispensable(self) -> tuple[str, ...]:
+    def optional_for_undo(self) -> tuple[str, ...]:
         """The newcomers: one that died on its way has nothing by which it could hurt the others."""
         return tuple(one.name for one in self.joiners)
 
@@ -144,7 +144,7 @@ class Join(Procedure[Premise]):
         reset = f"{PROGRAM} -H {names} cluster.reset"
         return (f"If a node received cluster configuration but is not a member, reset that node: {reset}",)
 
-    def instead(self, step: str) -> tuple[str, ...]:
+    def alternatives(self, step: str) -> tuple[str, ...]:
         """Return how a node begins anew whose join does not come to its end."""
         kind, _, node = step.partition("/")
         if kind not in ("join", "finish"):
@@ -209,7 +209,7 @@ class Join(Procedure[Premise]):
 
         One that is *unreached* by a newcomer comes after its like.
         """
-        alive = [node for node in there if node.read and self.through in ("", node.name)]
+        alive = [node for node in there if node.responded and self.through in ("", node.name)]
         alive.sort(key=lambda node: (not (node.quorum.value and node.quorum.value.quorate), node.name in unreached))
         if not alive:
             if self.through and all(node.name != self.through for node in there):
@@ -246,13 +246,13 @@ class Join(Procedure[Premise]):
             title=f"authorize the SSH keys of {listed(names)}{' and your own key' if self.login else ''} cluster-wide",
             reads=_READS,
             gate=(partial(cluster_health.pmxcfs_writable, node=through),),
-            recent=True,
+            allow_cached_facts=True,
             act=(commands.accept_keys(through, [*keys.values(), *filter(None, (self.login,))]),),
             done=tuple(
                 partial(joining.let_in, node=name, through=through, keys=(bare(key), *known))
                 for name, key in keys.items()
             ),
-            within=_LOOK,
+            timeout=_LOOK,
             undo=Step(
                 id="forget",
                 title=f"revoke the SSH keys of {listed(names)}, except for nodes that are cluster members",
@@ -262,7 +262,7 @@ class Join(Procedure[Premise]):
                 done=tuple(
                     partial(joining.kept_out, node=name, through=through, key=bare(key)) for name, key in keys.items()
                 ),
-                within=_LOOK,
+                timeout=_LOOK,
             ),
         )
 
@@ -290,7 +290,7 @@ class Join(Procedure[Premise]):
         if len(everybody) % 2:
             return (*cleared, replace(drop, undo=again)), ()
         renewed = replace(again, title=f"{again.title} (new total: {then + 1} votes)")
-        return (*cleared, replace(drop, until=again.id)), (renewed,)
+        return (*cleared, replace(drop, restored_by=again.id)), (renewed,)
 
     def _join(self, premise: Premise, newcomer: Newcomer, leaving: Leaving) -> Step:
         """Return the step that lets a node join; its undo takes the node out again, as *leaving* says."""
@@ -312,16 +312,16 @@ class Join(Procedure[Premise]):
                 partial(detached.idle, node=node, task=TASK),
                 partial(joining.may_join, joiner=newcomer.candidate, accepted=self.accepted),
             ),
-            recent=True,
+            allow_cached_facts=True,
             act=self._commands(premise, newcomer.candidate),
             done=(partial(joining.taken_in, node=node),),
             settled=(partial(joining.come_up, node=node),),
             watch=(ended(node, TASK),),
-            within=commands.JOIN_SECONDS + _LOOK,
+            timeout=commands.JOIN_SECONDS + _LOOK,
             undo=replace(
                 unjoin,
                 title=f"remove {node} from the corosync nodelist, unless it is a working member",
-                patience=commands.JOIN_SECONDS,
+                gate_timeout=commands.JOIN_SECONDS,
                 done=(partial(joining.not_half_way, node=node),),
             ),
         )
@@ -344,10 +344,10 @@ class Join(Procedure[Premise]):
             # Its authorized_keys are the cluster's now.
             reads=_READS | {Login(node)},
             gate=(partial(joining.taken_in, node=node),),
-            recent=True,
+            allow_cached_facts=True,
             act=(commands.finish(node, premise.address, premise.host_keys, key=bare(self.login)), *more),
             done=tuple(partial(one, node=node) for one in (joining.inside, joining.certified, joining.login_works)),
-            within=premise.timers.rejoin,
+            timeout=premise.timers.rejoin,
         )
 
 

@@ -36,7 +36,7 @@ def emptying(leaving: Leaving, emptied: Emptied, jobs: Sequence[Jobs], *, rests:
     """Yield the steps; *rests*: is the node in maintenance already?"""
     for step in emptying_steps(emptied, rests=rests):
         if step.id == f"maintenance/{leaving.node}":
-            yield replace(step, until=end_maintenance(leaving).id, undo=None, standing=False)
+            yield replace(step, restored_by=end_maintenance(leaving).id, undo=None, temporary=False)
         else:
             yield step
     left = left_step(emptied)
@@ -67,4 +67,4 @@ def end_maintenance(leaving: Leaving) -> Step:
     """Return the step that has HA forget the node's maintenance: once it has left the nodelist nobody can."""
     step = service_step(leaving.node, leaving.pve_name, leaving.through)
     title = f"disable HA maintenance mode for {leaving.node} before it leaves the nodelist"
-    return replace(step, title=title, patience=_NEW_MANAGER)
+    return replace(step, title=title, gate_timeout=_NEW_MANAGER)

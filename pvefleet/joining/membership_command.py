@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from pvefleet.app.change import Informed
-from pvefleet.app.looking import begin
+from pvefleet.app.polling import begin
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.standing_checks import cluster_conf, silent, without_newcomers
 from pvefleet.core.errors import Refused, UsageError
@@ -109,7 +109,10 @@ def _own_key(entry: NodeEntry, facts: ClusterFacts) -> str:
     if entry.identity is not None:
         return public_half(entry.identity)
     # The agent offers all that it has: the first one that the node accepts has let us in.
-    seen = next((node.preflight.keys.value for node in facts.seen if node.name == entry.name and node.preflight), None)
+    seen = next(
+        (node.preflight.keys.value for node in facts.responding_nodes if node.name == entry.name and node.preflight),
+        None,
+    )
     return next((key for key in agent_keys() if seen is not None and key in seen.accepted), "")
 
 
@@ -163,7 +166,7 @@ def _refuse_unknown(fleet: Fleet) -> None:
         return
     facts = fleet.facts()
     members = {peer.name for peer in membership(facts).peers}
-    copies = [node.folders.value for node in facts.seen if node.folders and node.folders.value]
+    copies = [node.folders.value for node in facts.responding_nodes if node.folders and node.folders.value]
     folders = {name for copy in copies for name in copy}
     for name in unlisted:
         if name in members:

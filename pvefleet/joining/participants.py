@@ -24,7 +24,7 @@ def participants(facts: ClusterFacts, candidates: Sequence[Candidate]) -> tuple[
     apart = _away(facts)
     chosen = {candidate.name: candidate.links for candidate in candidates}
     found = []
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         mine = links.get(node.pve_name, ()) if node.name in inside else chosen.get(node.name, ())
         own = own_addresses(node)
         ends = tuple(
@@ -46,7 +46,7 @@ def completed(facts: ClusterFacts, pairs: Pairs) -> Pairs:
         for row in link_rows(facts, membership(members(facts)))
         if row.state is not LinkState.UNKNOWN
     }
-    nodes = {node.name: node for node in facts.seen}
+    nodes = {node.name: node for node in facts.responding_nodes}
     apart = _away(facts)
 
     def complete(pair: Pair) -> Pair:

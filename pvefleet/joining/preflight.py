@@ -86,7 +86,7 @@ def findings(
     inside = members(facts)
     yield from _of_the_cluster(inside, record.conf, coming, before)
     links = {link: dict(link_addresses(record.conf, link)) for link in link_numbers(record.conf)}
-    yield from _one_after_another(facts, coming, inside.seen, links)
+    yield from _one_after_another(facts, coming, inside.responding_nodes, links)
     if pairs is not None:
         yield from preflight_pairs.findings(facts, pairs, [joiner.name for joiner in coming])
 
@@ -105,7 +105,11 @@ def _of_the_cluster(
         yield CLUSTER_WITHOUT_QUORUM.finding(inside.cluster, f"cluster {inside.cluster} {problem}")
         return
     # Whom the nodelist has beyond these is a finding of its own: half joined, or missing in hosts.toml.
-    checks = (cluster_health.members_whole, cluster_health.one_config) if len(inside.nodes) == len(conf.nodes) else ()
+    checks = (
+        (cluster_health.all_nodes_are_members, cluster_health.one_config)
+        if len(inside.nodes) == len(conf.nodes)
+        else ()
+    )
     for check in checks:
         verdict = check(inside)
         if not verdict.met:
@@ -123,7 +127,7 @@ def _of_the_cluster(
         # A join needs the newcomer's links alone: this one is no risk that had to be accepted.
         yield MEMBERS_LINK_DOWN.finding(down.subject, down.message, down.evidence)
     yield from _authkeys(inside)
-    files = {node.name: node.preflight.files.value for node in inside.seen if node.preflight}
+    files = {node.name: node.preflight.files.value for node in inside.responding_nodes if node.preflight}
     if any(one.locked for one in files.values() if one):
         evidence = [f"lock found on {', '.join(name for name, one in files.items() if one and one.locked)}"]
         message = "corosync.conf is locked: another process is changing the nodelist"
@@ -135,7 +139,7 @@ def _votes(
 ) -> Iterator[Finding]:
     """Between the new nodelist and the newcomer's first sign of life, those who are there have to be enough."""
     main = membership(inside).main
-    view = next((node.quorum.value for node in inside.seen if main and node.name in main.viewers), None)
+    view = next((node.quorum.value for node in inside.responding_nodes if main and node.name in main.viewers), None)
     if view is None:
         return
     back = sum(one.votes for one in before)
@@ -154,7 +158,7 @@ def _votes(
 
 
 def _authkeys(inside: ClusterFacts) -> Iterator[Finding]:
-    keys = {node.name: node.preflight.authkey.value or "none" for node in inside.seen if node.preflight}
+    keys = {node.name: node.preflight.authkey.value or "none" for node in inside.responding_nodes if node.preflight}
     yield from authkey_findings(inside.cluster, keys)
 
 
@@ -166,7 +170,7 @@ def _one_after_another(
     for joiner in joiners:
         yield from preflight_node.findings(facts, joiner)
         yield from preflight_node.beside(facts, joiner, there, links)
-        there += [node for node in facts.seen if node.name == joiner.name]
+        there += [node for node in facts.responding_nodes if node.name == joiner.name]
         for link, address in joiner.links:
             if link in links:
                 links[link][joiner.name] = address
@@ -197,7 +201,7 @@ def gathering(facts: ClusterFacts, *, candidates: Sequence[Candidate], pairs: Pa
         message = f"cluster {facts.cluster} does not exist yet"
         yield NO_CLUSTER_YET.finding(founder.name, message, cluster=facts.cluster)
     yield from founding(facts, founder=founder, joiners=joiners)
-    first = [node for node in facts.seen if node.name == founder.name]
+    first = [node for node in facts.responding_nodes if node.name == founder.name]
     links = {link: {founder.name: address} for link, address in founder.links}
     yield from _one_after_another(facts, joiners, first, links)
     # As the joins will see it: a risk that is accepted now is the same one then.

@@ -31,7 +31,7 @@ def preflight(fleet: Fleet, *, to: str, addresses: Sequence[str], suite: bool) -
 
         # The first would begin a cluster that is not there yet: in the order in which they were named.
         taking_part = dict.fromkeys((*(one.name for one in chosen), *(node.name for node in members(facts).nodes)))
-        seen = {node.name for node in facts.seen}
+        seen = {node.name for node in facts.responding_nodes}
         tests = run_suite([name for name in taking_part if name in seen])
     return preflight_report(facts, chosen, pairs_found, tests)
 

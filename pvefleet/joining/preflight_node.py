@@ -10,8 +10,8 @@ from pvefleet.cluster.addresses import own_address, own_addresses, parsed
 from pvefleet.cluster.preflight import Candidate, Standing
 from pvefleet.cluster.standing_checks import standing
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count
 from pvefleet.core.versions import oldest
-from pvefleet.core.words import count
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.implied_storage import IMPLIED
 from pvefleet.facts.observation import ProblemKind, Seen

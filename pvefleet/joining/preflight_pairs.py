@@ -179,7 +179,7 @@ def _link(
 def _names(facts: ClusterFacts, pairs: Pairs, coming: Collection[str]) -> Iterator[Finding]:
     """A name has to mean its node everywhere: one of the addresses that the node itself has."""
     wrong: dict[str, list[str]] = defaultdict(list)
-    nodes = {node.name: node for node in facts.seen if node.preflight and node.preflight.interfaces.value}
+    nodes = {node.name: node for node in facts.responding_nodes if node.preflight and node.preflight.interfaces.value}
     own = {
         name: {one.address for interface in node.preflight.interfaces.value or () for one in interface.addresses}
         for name, node in nodes.items()

@@ -44,7 +44,7 @@ def preflight_report(
     if len(coming) > (record is None):
         first = tuple(node for node in facts.nodes if node.name == coming[0])
         judged += joining.only_member_armed(members(facts) if record else replace(facts, nodes=first))
-    known = [one for node in members(facts).seen for one in host_key_findings(node)] if record else []
+    known = [one for node in members(facts).responding_nodes for one in host_key_findings(node)] if record else []
     findings = [*identity_findings(facts), *judged, *known, *_failures(facts, suite)]
     return PreflightReport(
         **common(facts, findings),

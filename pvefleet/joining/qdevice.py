@@ -83,7 +83,7 @@ class _QdeviceChange(Procedure[Premise]):
         return f"{PROGRAM} cluster.qdevice-status"
 
     @property
-    def server(self) -> str:
+    def qnetd_address(self) -> str:
         """The server that gives the vote."""
         return self.qnetd
 
@@ -121,7 +121,7 @@ class SetUpQdevice(_QdeviceChange):
         return f"set up the QDevice on {self.qnetd}"
 
     @property
-    def idle(self) -> str:
+    def nothing_to_do_reason(self) -> str:
         """Why nothing has to be done, where there is no step."""
         return f"the QDevice on {self.qnetd} already provides its vote to every node"
 
@@ -187,7 +187,7 @@ class RemoveQdevice(_QdeviceChange):
         return f"remove the QDevice on {self.qnetd}" if self.qnetd else "remove the QDevice"
 
     @property
-    def idle(self) -> str:
+    def nothing_to_do_reason(self) -> str:
         """Why nothing has to be done, where there is no step."""
         return "the cluster has no QDevice and no leftover QDevice configuration"
 
@@ -218,7 +218,7 @@ class RemoveQdevice(_QdeviceChange):
         install = _install_on_server(through, self.qnetd)
         title = f"reinstall {_ON_SERVER} on {self.qnetd}"
         undo = _package_step("qdevice/install", title, {(through, _ON_SERVER): install}, qnetd.serves)
-        return replace(step, gate=(qnetd.unused, *step.gate), patience=_LOOK, undo=undo)
+        return replace(step, gate=(qnetd.unused, *step.gate), gate_timeout=_LOOK, undo=undo)
 
 
 def _package_step(name: str, title: str, tasks: Mapping[tuple[str, str], Command], done: Check) -> Step:
@@ -231,7 +231,7 @@ def _package_step(name: str, title: str, tasks: Mapping[tuple[str, str], Command
         act=tuple(tasks.values()),
         done=(done,),
         settled=tuple(partial(not_failed, node=node, task=task) for node, task in tasks),
-        within=_INSTALL_SECONDS,
+        timeout=_INSTALL_SECONDS,
     )
 
 
@@ -248,8 +248,8 @@ def _clean_step(premise: Premise) -> Step:
         act=(remove, *clean, Command(through, ("corosync-cfgtool", "-R"), 20.0)),
         done=(partial(qnetd.nothing_left, nodes=nodes, through=through, task=TASK),),
         settled=(partial(removal.well, staying=nodes),),
-        within=_LOOK + premise.within,
-        mends=True,
+        timeout=_LOOK + premise.within,
+        is_cleanup=True,
     )
 
 

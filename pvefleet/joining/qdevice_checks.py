@@ -86,7 +86,7 @@ def qdevice_report(facts: ClusterFacts) -> QdeviceReport:
     return QdeviceReport(
         **common(facts, findings),
         qdevice=row,
-        nodes=tuple(_node(node, facts.qnetd) for node in facts.seen if node.qdevice),
+        nodes=tuple(_node(node, facts.qnetd) for node in facts.responding_nodes if node.qdevice),
         server=QnetdRow(server.hostname, server.runs, tuple(one.name for one in server.clusters)) if server else None,
     )
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from pvefleet.app.looking import ask_qnetd
+from pvefleet.app.polling import ask_qnetd
 from pvefleet.core.errors import UsageError
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.joining.qdevice import RemoveQdevice, SetUpQdevice

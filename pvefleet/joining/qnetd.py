@@ -11,7 +11,7 @@ from pvefleet.cluster.preflight import Standing
 from pvefleet.cluster.qdevice import votes_everywhere
 from pvefleet.cluster.removal import no_device
 from pvefleet.cluster.standing_checks import cluster_conf, members, standing
-from pvefleet.cluster.verdict import MET, Verdict, lost, unmet
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -192,7 +192,7 @@ def under_way(facts: ClusterFacts, *, through: str, task: str) -> Verdict:
     record = cluster_conf(facts)
     nothing = record is not None and record.conf.qdevice is None
     ended = nothing and idle(facts, node=through, task=task).met
-    return lost("pvecm qdevice setup ended without configuring a QDevice") if ended else MET
+    return failed_permanently("pvecm qdevice setup ended without configuring a QDevice") if ended else MET
 
 
 def unused(facts: ClusterFacts) -> Verdict:

@@ -11,7 +11,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.preflight import Standing
 from pvefleet.cluster.standing_checks import standing
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import count
+from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.expected import AWAY_NODE_NOT_LOOKED_FOR
 from pvefleet.findings.removal import (
@@ -97,8 +97,8 @@ def _last_data(facts: ClusterFacts, node: NodeFacts, names: Sequence[str]) -> It
 
 def _alive(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str], *, provable: bool) -> Iterator[Finding]:
     place = standing(facts, node.name)
-    if place is Standing.AWAY or (place is Standing.MEMBER and not node.read):
-        how = "offline in corosync" if node.read else "unreachable"
+    if place is Standing.AWAY or (place is Standing.MEMBER and not node.responded):
+        how = "offline in corosync" if node.responded else "unreachable"
         yield NODE_DOES_NOT_TAKE_PART.finding(node.name, f"cannot shut down {node.name} for removal: the node is {how}")
         return
     empty = removal.empty(facts, node=node.name, pve_name=node.pve_name)
@@ -148,7 +148,7 @@ def _moves(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str]) -> Iter
 def _ceph(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str]) -> Iterator[Finding]:
     """A dead node does not say what it had of Ceph, and Ceph itself is not asked: it may have had some."""
     name = node.pve_name
-    if not any(one.ceph_services and one.ceph_services.value for one in facts.seen if one.name in staying):
+    if not any(one.ceph_services and one.ceph_services.value for one in facts.responding_nodes if one.name in staying):
         return
     commands = [
         f"ceph osd out $(ceph osd ls-tree {name})  # then wait for HEALTH_OK",

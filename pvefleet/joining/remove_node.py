@@ -21,9 +21,9 @@ from pvefleet.cluster.verdict import Check
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import READ_WHOLE
-from pvefleet.core.words import listed
 from pvefleet.drain.checks import left_by_ha
 from pvefleet.drain.emptying import READS, Emptied, drain_impact, emptied, emptying_findings
 from pvefleet.drain.going_down import power_off
@@ -161,12 +161,12 @@ class RemoveNode(Procedure[Premise]):
         return f"{PROGRAM} cluster.status"
 
     @property
-    def words(self) -> Mapping[str, OperatorStatement]:
+    def operator_statements(self) -> Mapping[str, OperatorStatement]:
         """What the operator states of each node."""
         return {node: OperatorStatement(sentence(node), how) for node, how in self.off}
 
     @property
-    def parting(self) -> tuple[str, ...]:
+    def departing_nodes(self) -> tuple[str, ...]:
         """The nodes that will be gone before the run ends: they keep neither lease nor journal.
 
         One that is emptied first needs both for that. It gives the lease up as it goes down.
@@ -174,14 +174,14 @@ class RemoveNode(Procedure[Premise]):
         return () if self.drain else self.nodes
 
     @property
-    def dispensable(self) -> tuple[str, ...]:
+    def optional_for_undo(self) -> tuple[str, ...]:
         """The node that was emptied: it may be off."""
         return self.nodes if self.drain else ()
 
     @property
     def switched_off(self) -> tuple[str, ...]:
         """The same."""
-        return self.dispensable
+        return self.optional_for_undo
 
     @property
     def confirmation(self) -> str:
@@ -205,7 +205,7 @@ class RemoveNode(Procedure[Premise]):
             ),
         )
 
-    def told(self, premise: Premise) -> tuple[str, ...]:
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
         """Return the same, and what is to become of a QDevice that could not be removed yet, and of replication."""
         jobs = [job.id for group in premise.jobs for job in group]
         lost = (
@@ -314,7 +314,7 @@ class RemoveNode(Procedure[Premise]):
             return (drop, *steps)
         again = restore_qdevice_step(through, premise.device, within=within)
         again = replace(again, title=f"{again.title} (new total: {premise.leaving[-1].after + 1} votes)")
-        drop = replace(drop, act=(*able(through, staying, premise.device), *drop.act), until=again.id)
+        drop = replace(drop, act=(*able(through, staying, premise.device), *drop.act), restored_by=again.id)
         return (drop, *steps, again)
 
     def _off(self, leaving: Leaving, premise: Premise) -> Step:
@@ -336,7 +336,7 @@ class RemoveNode(Procedure[Premise]):
                 Command(leaving.through, (*argv, "systemctl", "poweroff"), 30.0, note=f"ssh {name} systemctl poweroff"),
             ),
             done=(partial(removal.off_or_out, node=node),),
-            within=_SHUTDOWN,
+            timeout=_SHUTDOWN,
         )
         if premise.emptied is None:
             return step
@@ -372,5 +372,5 @@ class RemoveNode(Procedure[Premise]):
                 for name in names
             ),
             done=tuple(partial(removal.tidy, pve_name=name, staying=staying) for name in names),
-            within=_LOOK,
+            timeout=_LOOK,
         )

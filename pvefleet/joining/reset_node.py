@@ -10,8 +10,8 @@ from typing import ClassVar
 from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster import removal
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import listed
 from pvefleet.engine.detached import ended
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -86,7 +86,7 @@ class ResetNode(Procedure[Premise]):
             )
         return (f"{self.node} is now a standalone node and can join a cluster.", keys)
 
-    def told(self, premise: Premise) -> tuple[str, ...]:
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
         """Return the same, and what is to become of a QDevice that could not be removed yet."""
         if premise.untold:
             remove = f"{PROGRAM} cluster.remove {self.node}"
@@ -138,7 +138,7 @@ class ResetNode(Procedure[Premise]):
             done=(partial(separation.on_its_own, node=node),),
             settled=(partial(separation.ended, node=node, storages=premise.storages),),
             watch=(ended(node, separation.TASK),),
-            within=SECONDS + _LOOK,
+            timeout=SECONDS + _LOOK,
         )
         steps = [own]
         if premise.removal is not None:

@@ -58,7 +58,7 @@ def drop_qdevice_step(
         act=(Command(through, ("pvecm", "qdevice", "remove"), REMOVE_SECONDS),),
         done=(partial(removal.no_device, staying=members),),
         settled=(partial(removal.well, staying=members),),
-        within=within,
+        timeout=within,
     )
 
 
@@ -69,14 +69,14 @@ def restore_qdevice_step(through: str, host: str, *, within: float) -> Step:
         title=f"set up the QDevice on {host} again",
         reads=frozenset({Section.TASKS}),
         gate=(
-            partial(in_cluster, check=cluster_health.members_whole),
+            partial(in_cluster, check=cluster_health.all_nodes_are_members),
             partial(in_cluster, check=cluster_health.one_config),
             partial(idle, node=through, task=TASK),
         ),
-        recent=True,
+        allow_cached_facts=True,
         act=(detached.start(through, TASK, ("pvecm", "qdevice", "setup", host), seconds=_SETUP_SECONDS),),
         done=(partial(in_cluster, check=votes_everywhere),),
         settled=(partial(not_failed, node=through, task=TASK),),
         watch=(detached.ended(through, TASK),),
-        within=_SETUP_SECONDS + within,
+        timeout=_SETUP_SECONDS + within,
     )

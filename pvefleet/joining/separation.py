@@ -11,10 +11,10 @@ from pvefleet.cluster.membership import in_no_cluster
 from pvefleet.cluster.preflight import Standing
 from pvefleet.cluster.removal import quorate
 from pvefleet.cluster.standing_checks import cluster_conf, standing
-from pvefleet.cluster.verdict import MET, Verdict, lost, unmet
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count
 from pvefleet.core.node import LOCALLY
-from pvefleet.core.words import count
 from pvefleet.engine.procedure import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
@@ -48,8 +48,13 @@ def separation_findings(facts: ClusterFacts, name: str) -> Iterator[Finding]:
     *facts* hold GUESTS, GUEST_CONFIGS, HA, PREFLIGHT and TASKS.
     """
     node = _node(facts, name)
-    if not node.read or node.preflight is None or node.preflight.files.value is None or node.guests_owned.value is None:
-        unread = f"/etc/pve on {name}" if node.read else name
+    if (
+        not node.responded
+        or node.preflight is None
+        or node.preflight.files.value is None
+        or node.guests_owned.value is None
+    ):
+        unread = f"/etc/pve on {name}" if node.responded else name
         yield NODE_UNREAD.finding(name, f"{unread} could not be read")
         return
     if is_member(facts, name):
@@ -108,7 +113,7 @@ def proven_elsewhere(facts: ClusterFacts, name: str) -> frozenset[int]:
     """
     node = _node(facts, name)
     ours, theirs = _confs(node), dict[tuple[int, str], GuestConf | None]()
-    for other in facts.seen:
+    for other in facts.responding_nodes:
         if other.name != name and quorate(other) and not in_no_cluster(other):
             theirs |= _confs(other)
     return frozenset(
@@ -167,7 +172,7 @@ def is_member(facts: ClusterFacts, name: str) -> bool:
 
 def cut_off(facts: ClusterFacts, name: str) -> bool:
     """Do we stand on the node, reach no other, and is it seen to have neither quorum nor a member beside it?"""
-    if [(one.name, one.via) for one in facts.seen] != [(name, LOCALLY)]:
+    if [(one.name, one.via) for one in facts.responding_nodes] != [(name, LOCALLY)]:
         return False
     quorum = _node(facts, name).quorum
     if quorum.value is None:
@@ -206,7 +211,7 @@ def watchdog_released(facts: ClusterFacts, *, node: str) -> Verdict:
 def on_its_own(facts: ClusterFacts, *, node: str) -> Verdict:
     """Is the node in no cluster, with nothing left that keeps it out of the next one, and a writable /etc/pve?"""
     seen = _node(facts, node)
-    if not seen.read or seen.preflight is None:
+    if not seen.responded or seen.preflight is None:
         return unmet(f"{node} could not be read: {seen.error.message if seen.error else 'no response'}")
     for what, file in (
         ("a corosync.conf", seen.conf_running_file),
@@ -229,7 +234,7 @@ def ended(facts: ClusterFacts, *, node: str, storages: Collection[str]) -> Verdi
     """Has the task come to its end, are these storages disabled, and can we still log in?"""
     task = task_on(facts, node=node, task=TASK)
     if task is not None and task.failure:
-        return lost(f"{node}: {task.failure}", undone=task.exit == REFUSED)
+        return failed_permanently(f"{node}: {task.failure}", undone=task.exit == REFUSED)
     if task is not None and task.runs:
         return unmet(f"{node}: {task.said or 'the reset is running, no output yet'}")
     enabled = sorted(set(shared_storages(facts, node)) & set(storages))

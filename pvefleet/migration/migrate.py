@@ -18,8 +18,8 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.verdict import Check, first_unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import named
 from pvefleet.engine.procedure import Command, Lane, NothingToDo, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -113,7 +113,7 @@ class _Migrating(Procedure[Premise]):
     stops_all: ClassVar[bool] = False
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} guest.list"
-    single: ClassVar[frozenset[str]] = frozenset({WRITES_NOBODY_ELSE_HAS})
+    per_guest_codes: ClassVar[frozenset[str]] = frozenset({WRITES_NOBODY_ELSE_HAS})
     mode: ClassVar[MigrationMode]
     action: ClassVar[str]
     """The template of the summary, with ``{guests}`` and ``{to}``."""
@@ -149,7 +149,7 @@ class _Migrating(Procedure[Premise]):
             *(GuestMove(one.vmid, one.name, "", "", None, None, False, one.why, ()) for one in plan.staying),
         )
 
-    def asks(self, premise: Premise) -> str:
+    def confirmation_text(self, premise: Premise) -> str:
         """Return what has to be typed where guests go on from a copy: what came after it does not come back."""
         return f"recover {_replica_ids(premise)} from replica" if premise.from_copies else ""
 
@@ -223,7 +223,7 @@ class _Migrating(Procedure[Premise]):
         """Return where the guests are, once it is through."""
         return (*map(self._row, (*premise.trips, *premise.spread)), *map(continued, premise.from_copies))
 
-    def told(self, premise: Premise) -> tuple[str, ...]:
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
         """Return what is left to do for guests that went on from a copy."""
         return tuple(
             f"replication job {job} stays disabled; when no data of guest {one.guest.vmid} on {one.source} is needed "
@@ -277,14 +277,14 @@ class _Migrating(Procedure[Premise]):
                 partial(guest_marks.free, node=guest.source, vmid=guest.vmid),
                 partial(detached.idle, node=guest.source, task=place.task),
             ),
-            patience=600.0,
+            gate_timeout=600.0,
             act=(place.command("migrate", target, *(online if guest.running else ()), most=_LIMITS.node),),
             done=(has_left,),
             settled=(
                 partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=_promise(guest)),
                 partial(takeover.arrived, guest=guest, runs=guest.running),
             ),
-            within=TASK_SECONDS,
+            timeout=TASK_SECONDS,
         )
 
 
@@ -311,7 +311,7 @@ def _clear_step(guest: Migration) -> Step:
         gate=(),
         act=tuple(Command(guest.target, ("zfs", "destroy", name), COMMAND_SECONDS) for name in guest.in_the_way),
         done=(partial(salvage.without, node=guest.target, datasets=guest.in_the_way),),
-        within=WITHIN,
+        timeout=WITHIN,
     )
 
 

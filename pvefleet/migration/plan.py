@@ -85,7 +85,10 @@ def migration_plan(
     from_copies: list[FromCopy] = []
     left_behind: list[NotMoved] = []
     doubts: dict[int, tuple[Doubt, ...]] = {}
-    named, responding = frozenset(term.strip() for term in selector.split(",")), {node.name for node in facts.seen}
+    named, responding = (
+        frozenset(term.strip() for term in selector.split(",")),
+        {node.name for node in facts.responding_nodes},
+    )
     for guest in heaviest_first(one for one in inventory.guests if one.vmid in chosen and one.node != to):
         if only_off and not any(guest.vmid in node.jobs for node in nodes):
             continue

@@ -14,7 +14,7 @@ GIB = 2**30
 
 def free_space(facts: ClusterFacts, node: str) -> dict[str, int]:
     """Return how many bytes are left on each storage that works on a node."""
-    room = next((one.room for one in facts.seen if one.name == node), None)
+    room = next((one.room for one in facts.responding_nodes if one.name == node), None)
     found = room.storages.value if room else None
     return {one.name: one.available * 1024 for one in found or () if one.status == "active"}
 

@@ -76,7 +76,9 @@ def _planned(
         member=viewers,
         guests=rules.guests_of(facts, entry),
         confirmation="" if already else rules.confirmation(entry, viewers, needed),
-        note="" if facts.seen else f"no node could be read, so it is unknown whether {entry.name} is a cluster member",
+        note=""
+        if facts.responding_nodes
+        else f"no node could be read, so it is unknown whether {entry.name} is a cluster member",
         findings=found,
     )
 

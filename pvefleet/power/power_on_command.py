@@ -14,8 +14,8 @@ from pvefleet.app.consent import read_accepts, typed_text
 from pvefleet.app.registry import view_of
 from pvefleet.core.bmc import Power
 from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.formatting import listed
 from pvefleet.core.inventory import NodeEntry
-from pvefleet.core.words import listed
 from pvefleet.engine import copies
 from pvefleet.engine.acceptance import Accept, require_fit, weigh
 from pvefleet.evidence import power as rules

@@ -7,8 +7,8 @@ from rich.text import Text
 
 from pvefleet.core.bmc import Power
 from pvefleet.core.errors import ExitCode
+from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import listed
 from pvefleet.evidence.power import PowerOutcome, PowerReport
 from pvefleet.findings.evidence import OTHERS_WOULD_LOSE_QUORUM
 from pvefleet.findings.quorum import EXPECTED_VOTES_SET_BY_HAND

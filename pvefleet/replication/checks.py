@@ -82,7 +82,7 @@ def replication_findings(
     view = replication_view(facts, members)
     found = _findings(facts, members, view, job_rows(view), rpo_seconds)
     explained = set(_CONSEQUENCES)
-    if all(node.replication.jobs.kind is ProblemKind.SKIPPED for node in facts.seen if node.replication):
+    if all(node.replication.jobs.kind is ProblemKind.SKIPPED for node in facts.responding_nodes if node.replication):
         explained.add(JOBS_UNSEEN)
     return tuple(one for one in found if one.code not in explained)
 
@@ -180,7 +180,9 @@ def replication_log(facts: ClusterFacts, *, job: str = "", whole: Sequence[str] 
     logs = tuple(_log(view, name, whole, one=bool(job)) for name in names)
     unseen = job and logs[0].end is LogEnd.NOT_SEEN
     unread = tuple(dict.fromkeys(timeout_findings(facts, ())))
-    code = ExitCode.NO_NODE_READ if not facts.seen or unseen else ExitCode.WARNING if unread else ExitCode.OK
+    code = (
+        ExitCode.NO_NODE_READ if not facts.responding_nodes or unseen else ExitCode.WARNING if unread else ExitCode.OK
+    )
     return ReplicationLogReport(cluster_name(facts), facts.taken_at, facts.here, logs, code, unread)
 
 
@@ -223,7 +225,7 @@ def _findings(
     rows: Sequence[JobRow],
     rpo_seconds: float | None,
 ) -> tuple[Finding, ...]:
-    ha = ha_view(facts, members) if any(node.ha is not None for node in facts.seen) else None
+    ha = ha_view(facts, members) if any(node.ha is not None for node in facts.responding_nodes) else None
     return by_severity(
         [
             *file_findings(facts, members, view),

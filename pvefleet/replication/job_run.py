@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 from parsers.replication_cfg import ReplicationJob
 from parsers.replication_state import ReplicationState
-from pvefleet.cluster.verdict import MET, Verdict, lost, unmet
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import span
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import span
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.jobs import JOB_WOULD_NOT_RUN
 from pvefleet.guests.replication_jobs import copies_to
@@ -90,7 +90,7 @@ def has_copied(facts: ClusterFacts, *, place: JobPlace, since: int) -> Verdict:
     if not state.fail_count:
         return unmet(f"replication job {place.job} has just ended; waiting for its result")
     log = why((owner.logs or {}).get(place.job, ()))
-    return lost(f"replication job {place.job} failed: {reason(state.error or '', log)}")
+    return failed_permanently(f"replication job {place.job} failed: {reason(state.error or '', log)}")
 
 
 def _since(owner: Owner, begun: float) -> str:

@@ -9,8 +9,8 @@ from typing import ClassVar
 
 from pvefleet.cluster.ssh_trust import strangers
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import count, listed
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -69,7 +69,7 @@ class ApplyJobs(Procedure[Premise]):
         return "apply the replication jobs declared in the file"
 
     @property
-    def idle(self) -> str:
+    def nothing_to_do_reason(self) -> str:
         """Why nothing has to be done, where there is no step."""
         return "the replication jobs already match the file"
 
@@ -78,7 +78,7 @@ class ApplyJobs(Procedure[Premise]):
         """What comes next."""
         return f"{PROGRAM} replication.status"
 
-    def asks(self, premise: Premise) -> str:
+    def confirmation_text(self, premise: Premise) -> str:
         """Return what has to be typed where copies are deleted: how many."""
         return f"delete {count(len(premise.surplus), 'replica')}" if premise.surplus else ""
 

@@ -79,7 +79,7 @@ class UpdateJob(_ChangeJob):
         return f"update replication job {self.job}"
 
     @property
-    def idle(self) -> str:
+    def nothing_to_do_reason(self) -> str:
         """Why nothing has to be done, where there is no step."""
         return f"replication job {self.job} already has these settings"
 
@@ -115,7 +115,7 @@ class DisableJob(_ChangeJob):
         return f"disable replication job {self.job}"
 
     @property
-    def idle(self) -> str:
+    def nothing_to_do_reason(self) -> str:
         """Why nothing has to be done, where there is no step."""
         return f"replication job {self.job} is already disabled"
 
@@ -145,7 +145,7 @@ class EnableJob(_ChangeJob):
         return f"enable replication job {self.job}"
 
     @property
-    def idle(self) -> str:
+    def nothing_to_do_reason(self) -> str:
         """Why nothing has to be done, where there is no step."""
         return f"replication job {self.job} is already enabled"
 

@@ -8,8 +8,8 @@ from typing import ClassVar
 
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import size
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import size
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section

@@ -12,7 +12,7 @@ from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.node_health import unanswered
 from pvefleet.cluster.replication import JobRow, JobState, NextRun
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import count, span
+from pvefleet.core.formatting import count, span
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.findings.replication import (
@@ -54,7 +54,7 @@ _FAR_BEYOND = 2
 
 def file_findings(facts: ClusterFacts, members: Membership, view: ReplicationView) -> Iterator[Finding]:
     """Yield jobs that were not seen, and copies of replication.cfg that differ within one partition."""
-    asked = [(node.name, node.replication.jobs) for node in facts.seen if node.replication]
+    asked = [(node.name, node.replication.jobs) for node in facts.responding_nodes if node.replication]
     if asked and view.file is None:
         evidence = [f"{name}: {jobs.problem.message}" for name, jobs in asked if jobs.problem]
         subject = facts.cluster or facts.here or "cluster"
@@ -74,7 +74,7 @@ def file_findings(facts: ClusterFacts, members: Membership, view: ReplicationVie
 
 def source_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the sources of this area that gave nothing, unless a finding about pmxcfs says so already."""
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         own = node.replication
         if own is None:
             continue

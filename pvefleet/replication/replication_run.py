@@ -104,7 +104,7 @@ def run_step(place: JobPlace, *, since: int, within: float) -> Step:
         gate=(partial(cluster_health.pmxcfs_writable, node=place.owner),),
         act=(Command(place.owner, ("pvesr", "schedule-now", place.job), COMMAND_SECONDS),),
         done=(partial(job_run.has_copied, place=place, since=since),),
-        within=within,
+        timeout=within,
         atomic=True,
     )
 
@@ -117,6 +117,6 @@ def _wait_step(place: JobPlace, premise: Premise) -> Step:
         gate=(),
         act=(),
         done=(partial(job_run.has_ended, place=place, begun=premise.begun),),
-        within=premise.within,
+        timeout=premise.within,
         atomic=True,
     )

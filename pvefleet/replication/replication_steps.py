@@ -13,7 +13,7 @@ from functools import partial
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.verdict import Check
-from pvefleet.core.words import listed
+from pvefleet.core.formatting import listed
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.section import Section
 from pvefleet.guests import last_copy, replication_jobs
@@ -94,7 +94,7 @@ def _step(
         gate=(partial(cluster_health.pmxcfs_writable, node=through), *gate),
         act=(Command(through, ("pvesr", *argv), COMMAND_SECONDS),),
         done=(done,),
-        within=WITHIN,
+        timeout=WITHIN,
         atomic=True,
     )
 
@@ -103,7 +103,7 @@ def disable_step(job: str, *, through: str, until: str = "") -> Step:
     """Return the step that keeps a job from running, until the step with the id *until* enables it again."""
     disabled = partial(replication_jobs.disabled, job=job)
     step = _step(f"disable/{job}", f"disable replication job {job}", ("disable", job), disabled, through=through)
-    return replace(step, undo=None if until else enable_step(job, through=through), until=until)
+    return replace(step, undo=None if until else enable_step(job, through=through), restored_by=until)
 
 
 def enable_step(
@@ -184,7 +184,7 @@ def delete_step(jobs: Sequence[OldJob], how: Removal, *, through: str, name: str
         act=tuple(act),
         done=(partial(replication_jobs.removing, jobs=ids, how=_MARKS[how]) if how in _MARKS else gone,),
         settled=(gone,),
-        within=REMOVED_WITHIN,
+        timeout=REMOVED_WITHIN,
         atomic=True,
     )
 

@@ -76,8 +76,8 @@ class Look:
     @property
     def notes(self) -> tuple[str, ...]:
         """What is not filled in as it would be with all nodes read."""
-        say, unread = translator(self.runbook.language), [one.name for one in self.facts.nodes if not one.read]
-        if not self.facts.seen:
+        say, unread = translator(self.runbook.language), [one.name for one in self.facts.nodes if not one.responded]
+        if not self.facts.responding_nodes:
             return (say(_("No node could be read. This runbook is based on hosts.toml only and lists no guests.")),)
         pools = [name for name in pools_unread(self.facts) if name not in unread]
         said = (
@@ -125,7 +125,7 @@ class Look:
             runbook=self.filled(resolved, error),
             findings=checks.fitting(runbook, self.templates, self.findings),
             notes=self.notes,
-            refusal="" if is_for(runbook, self.templates) or not self.facts.seen else other,
+            refusal="" if is_for(runbook, self.templates) or not self.facts.responding_nodes else other,
             next_command=checks.run_line(runbook, resolved, self.given, self.accept),
             file=runbook.file if runbook.own else "",
         )

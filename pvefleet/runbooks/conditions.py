@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
-from pvefleet.core.words import listed
+from pvefleet.core.formatting import listed
 from pvefleet.runbooks.filled import Condition, NativeCommand
 from pvefleet.runbooks.values import GuestValue, NodeValue
 

@@ -14,7 +14,7 @@ from pvefleet.cluster.reach import unread_nodes
 from pvefleet.cluster.report_fields import common
 from pvefleet.cluster.timers import cluster_timers
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import duration, span
+from pvefleet.core.formatting import duration, span
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.section import Section
@@ -94,7 +94,7 @@ def _is_template(guest: Guest) -> bool:
 
 
 def _unread(facts: ClusterFacts) -> Iterator[Finding]:
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         yield from unanswered(node, pool_failures(node))
         yield from unanswered(node, (node.backups,) if node.backups else ())
         if node.backups and node.backups.value and (silent := ", ".join(node.backups.value.unread)):
@@ -124,7 +124,9 @@ def _of_node(
     ha_seconds = _WITH_MANAGER if manager and manager.master_node == node else _BY_HA
     # These nodes are not considered as targets, although they may be able to take a guest.
     undecided = [
-        other.name for other in facts.seen if other.name != node and other.quorum.kind is ProblemKind.TIMED_OUT
+        other.name
+        for other in facts.responding_nodes
+        if other.name != node and other.quorum.kind is ProblemKind.TIMED_OUT
     ]
     for guest in guests:
         row = GuestDrill(guest.vmid, guest.name or "", node, Way.NONE)
@@ -179,7 +181,7 @@ def _held(
     no_disks = "HA would start the guest on a node that does not have its disks"
     why = [f"HA: {fate.why}" if fate.why else no_disks] if fate else [stays.why]
     why += [f"{one.node}: {one.why}" for one in stays.rejected]
-    pools = [(one.name, pool_of(facts, one.name)) for one in facts.seen if one.name != row.node]
+    pools = [(one.name, pool_of(facts, one.name)) for one in facts.responding_nodes if one.name != row.node]
     copies = [(copy_of(wants.disks, pool), name) for name, pool in pools if pool is not None and wants.disks]
     whole = sorted((copy.moment or 0, name) for copy, name in copies if not copy.lacks)
     if wants.bound or (wants.disks and not whole):

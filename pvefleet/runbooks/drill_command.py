@@ -24,7 +24,7 @@ def drill(fleet: Fleet, lost: str) -> DrillReport:
     proofs = {}
     if fleet.nodes:
         # Who has not answered just now is not waited for again.
-        heard = tuple(node for node in fleet.nodes if any(one.name == node.name for one in facts.seen))
+        heard = tuple(node for node in fleet.nodes if any(one.name == node.name for one in facts.responding_nodes))
         proofs = rehearsed(fleet.environment, facts.fingerprint)
         for vmid, real in failovers(copies.look(site_of(replace(fleet, nodes=heard))).runs).items():
             known = proofs.get(vmid, real)

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.core.words import duration, span
+from pvefleet.core.formatting import duration, span
 from pvefleet.runbooks.drill_report import DrillReport, GuestDrill, Way
 from pvefleet.views.findings import print_findings
 from pvefleet.views.headline import headline

@@ -9,7 +9,7 @@ from typing import Any
 
 from rich.console import Console
 
-from pvefleet.core.words import duration
+from pvefleet.core.formatting import duration
 from pvefleet.runbooks.filled import Condition, Filled, FilledStep, NativeCommand
 from pvefleet.runbooks.plain_text import markdown, plain
 from pvefleet.runbooks.report import PaperReport

@@ -8,9 +8,9 @@ from typing import Any
 
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
 from pvefleet.core.node_name import hint_at, same_host
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import listed
 from pvefleet.runbooks.filled import Setting
 from pvefleet.runbooks.runbook import Parameter, ParameterKind, Runbook
 from pvefleet.runbooks.templates import Templates

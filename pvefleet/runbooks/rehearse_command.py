@@ -17,7 +17,7 @@ from pvefleet.core.errors import ExitCode, Refused
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.engine import copies
 from pvefleet.engine.copies import KnownRun
-from pvefleet.engine.site import Site
+from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.timeline import moment
 from pvefleet.findings.ha import GROUPS_NOT_MIGRATED
 from pvefleet.findings.links import LINK_SLOW
@@ -139,7 +139,7 @@ def rehearse_on(lab: RehearsalLab, name: str, state: Broken) -> tuple[RehearsalR
     return said, proofs_command.failovers(_journals(here), since=state.since)
 
 
-def _journals(site: Site) -> tuple[KnownRun, ...]:
+def _journals(site: RunContext) -> tuple[KnownRun, ...]:
     """Return the runs of which the lab's own folder has a copy."""
     known = copies.look(site)
     return (*known.runs, *known.strangers)

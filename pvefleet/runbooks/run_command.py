@@ -83,7 +83,7 @@ def begin(fleet: Fleet, commands: OwnCommands, look: Look, options: ChangeOption
         started=site.time.timestamp(),
         fingerprint=look.facts.fingerprint,
     )
-    silent = {node.name for node in look.facts.nodes if not node.read}
+    silent = {node.name for node in look.facts.nodes if not node.responded}
     return _follow(fleet, commands, Logbook(site, header, 1, [], silent), options, ())
 
 

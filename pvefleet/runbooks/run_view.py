@@ -10,7 +10,7 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.cluster.run import RunEvent
-from pvefleet.core.words import duration
+from pvefleet.core.formatting import duration
 from pvefleet.engine.drive import Phase
 from pvefleet.runbooks.filled import Filled, FilledStep
 from pvefleet.runbooks.plain_text import plain

@@ -18,7 +18,7 @@ from pvefleet.engine.drive import Phase
 from pvefleet.engine.guard import LANGUAGE
 from pvefleet.engine.journal import TAKEN, awaiting, state
 from pvefleet.engine.logbook import Logbook
-from pvefleet.engine.site import Site
+from pvefleet.engine.run_context import RunContext
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks import run_view
 from pvefleet.runbooks.filled import Condition, Filled, FilledStep
@@ -35,7 +35,7 @@ _WELL = (ExitCode.OK, ExitCode.WARNING, ExitCode.CRITICAL)
 _NOT_BEGUN = (ExitCode.USAGE, ExitCode.REFUSED, ExitCode.NO_NODE_READ)
 
 
-def first_unmet(site: Site, conditions: Sequence[Condition], heard: set[str] | None = None) -> Unmet | None:
+def first_unmet(site: RunContext, conditions: Sequence[Condition], heard: set[str] | None = None) -> Unmet | None:
     """Look once, on all of their nodes side by side. Those that answer are added to *heard*."""
 
     def test(node: Node) -> Unmet | None:

@@ -74,7 +74,7 @@ def twin(facts: ClusterFacts) -> Twin:
         orders += [("shell", first, f"pvesr disable {job.id}")] if job.disabled else []
     ha = ha_view(facts, membership(facts))
     orders += [("shell", first, f"cat >/etc/pve/ha/{name}.cfg", text) for name, text in _ha(ha, own).items() if text]
-    oldest = min((release(node)[:2] for node in facts.seen if release(node)), default=(9, 2))
+    oldest = min((release(node)[:2] for node in facts.responding_nodes if release(node)), default=(9, 2))
     pve = "8" if oldest < (9,) else "9.0" if oldest < (9, 2) else "9.2"
     spec = {"nodes": len(own), "names": list(own.values()), "cluster": facts.cluster, "links": min(links, _LINKS)}
     unlike = [*_ALWAYS, *([f"the lab has {_LINKS} corosync links instead of {links}"] if links > _LINKS else [])]

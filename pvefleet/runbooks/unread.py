@@ -35,7 +35,7 @@ def unread_findings(runbook: Runbook, given: Collection[str], facts: ClusterFact
     used = _used_names(runbook, given)
     found: dict[_Failure, Finding] = {}
     for kind, failures, names in _DEPENDENCIES:
-        if facts.seen and not used.isdisjoint(names.split()):
+        if facts.responding_nodes and not used.isdisjoint(names.split()):
             for node, text in failures(facts):
                 found.setdefault((node, text), kind.finding(node, text))
     return tuple(found.values())
@@ -43,7 +43,9 @@ def unread_findings(runbook: Runbook, given: Collection[str], facts: ClusterFact
 
 def timeout_findings(facts: ClusterFacts) -> tuple[Finding, ...]:
     """Return a finding for every source that timed out. Any of them may hide the finding that sets a parameter."""
-    failures = (failure for node in facts.seen for failure in _failed(node, _observations(node), _NO_ANSWER[:1]))
+    failures = (
+        failure for node in facts.responding_nodes for failure in _failed(node, _observations(node), _NO_ANSWER[:1])
+    )
     return tuple(RUNBOOK_SOURCE_UNREAD.finding(node, text) for node, text in dict.fromkeys(failures))
 
 
@@ -51,7 +53,7 @@ def placement_failures(facts: ClusterFacts) -> Iterator[_Failure]:
     """Yield the failed sources that decide whether a node can take a guest."""
     members = membership(facts)
     for node in facts.nodes:
-        if not node.read:
+        if not node.responded:
             if node.error and members.seen_by(node.name):
                 yield node.name, f"{node.name} is a cluster member but could not be read: {node.error.message}"
             continue
@@ -110,7 +112,7 @@ def _failed(
 
 def _on_every_node(source: Callable[[NodeFacts], Seen[Any] | None]) -> _Failures:
     """Return the failures of a source that each node has to provide for itself."""
-    return lambda facts: (failure for node in facts.seen for failure in _failed(node, (source(node),)))
+    return lambda facts: (failure for node in facts.responding_nodes for failure in _failed(node, (source(node),)))
 
 
 def _on_any_node(source: Callable[[NodeFacts], Seen[Any] | None]) -> _Failures:
@@ -118,7 +120,7 @@ def _on_any_node(source: Callable[[NodeFacts], Seen[Any] | None]) -> _Failures:
 
     def failures(facts: ClusterFacts) -> Iterable[_Failure]:
         main = membership(facts).main
-        nodes = [node for node in facts.seen if main is None or node.name in main.viewers]
+        nodes = [node for node in facts.responding_nodes if main is None or node.name in main.viewers]
         if any((seen := source(node)) and seen.problem is None for node in nodes):
             return ()
         return [failure for node in nodes for failure in _failed(node, (source(node),))][:1]
@@ -136,13 +138,13 @@ def _ha_file(name: str) -> _Failures:
 
 def _membership(facts: ClusterFacts) -> Iterator[_Failure]:
     if not membership(facts).partitions:
-        for node in facts.seen:
+        for node in facts.responding_nodes:
             yield from _failed(node, (node.quorum,), _NO_ANSWER)
 
 
 def _corosync_conf(facts: ClusterFacts) -> Iterator[_Failure]:
     if conf_of_record(facts) is None:
-        for node in facts.seen:
+        for node in facts.responding_nodes:
             yield from _failed(node, (node.conf_cluster_file, node.conf_running_file))
 
 
@@ -161,19 +163,19 @@ def _guest_states(facts: ClusterFacts) -> Iterator[_Failure]:
 
 
 def _ceph_in_use(facts: ClusterFacts) -> Iterable[_Failure]:
-    daemons = (node.ceph.daemons.value for node in facts.seen if node.ceph)
+    daemons = (node.ceph.daemons.value for node in facts.responding_nodes if node.ceph)
     return () if any(found and found.osds for found in daemons) else _ceph_daemons(facts)
 
 
 def _backups(facts: ClusterFacts) -> Iterator[_Failure]:
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         yield from _failed(node, (node.backups,))
         for storage in node.backups.value.unread if node.backups and node.backups.value else ():
             yield node.name, f"cannot list the backups on storage {storage} from {node.name}"
 
 
 def _job_states(facts: ClusterFacts) -> Iterator[_Failure]:
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         if node.replication:
             yield from _failed(node, (node.replication.states, node.replication.held))
 

@@ -200,10 +200,10 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
     for job in jobs:
         job.guest.jobs.append(job)
         job.target.jobs.append(job)
-    for offline in (node for node in facts.nodes if not node.read and node.name in nodes):
+    for offline in (node for node in facts.nodes if not node.responded and node.name in nodes):
         vmids = (guest.job.guest for guest in displaced_guests(facts, offline.name) if not guest.new_job)
         nodes[offline.name].displaced = [guests[vmid] for vmid in dict.fromkeys(vmids) if vmid in guests]
-    releases = [found[:2] for node in facts.seen if (found := release(node))]
+    releases = [found[:2] for node in facts.responding_nodes if (found := release(node))]
     return {
         "cluster": cluster_name(facts),
         "nodes": list(nodes.values()),
@@ -230,7 +230,7 @@ def _node(facts: ClusterFacts, entry: NodeEntry) -> NodeValue:
         links=dict(peer.addresses if peer else entry.links),
         bmc=str(entry.bmc.endpoint) if entry.bmc else "",
         votes=peer.votes if peer else 1,
-        answers=any(one.name == entry.name for one in facts.seen),
+        answers=any(one.name == entry.name for one in facts.responding_nodes),
         osds=daemons.osds if daemons else (),
     )
 
@@ -261,7 +261,7 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
 
     ha = ha_view(facts, membership(facts))
     resources = ha.resources or {}
-    remembered = {node.name: last_seen_guests(facts, node.name) for node in facts.nodes if not node.read}
+    remembered = {node.name: last_seen_guests(facts, node.name) for node in facts.nodes if not node.responded}
     storages, backups = view(facts).storages or {}, newest_backups(facts)
     found: dict[int, GuestValue] = {}
     for guest in (one for one in guest_inventory(facts).guests if one.node in nodes and one.outside is None):

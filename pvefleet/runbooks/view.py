@@ -8,8 +8,8 @@ from collections.abc import Callable, Sequence
 from rich.console import Console
 from rich.text import Text
 
+from pvefleet.core.formatting import count, duration
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import count, duration
 from pvefleet.runbooks.filled import Condition, FilledStep
 from pvefleet.runbooks.plain_text import plain, spans
 from pvefleet.runbooks.report import LintReport, RehearsalReport, RunbookListReport, RunbookReport

@@ -54,7 +54,7 @@ class ApplySnapshots(Procedure[Premise]):
     stops_all: ClassVar[bool] = False
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} guest.list"
-    single: ClassVar[frozenset[str]] = frozenset(
+    per_guest_codes: ClassVar[frozenset[str]] = frozenset(
         {
             STORAGE_NEARLY_FULL,
             STORAGE_ROOM_UNKNOWN,

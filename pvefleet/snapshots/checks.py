@@ -64,7 +64,7 @@ def snapshot_list(facts: ClusterFacts, selector: Selector, on: Sequence[str] = (
 def _sizes(facts: ClusterFacts) -> Mapping[tuple[str, int], Mapping[str, int]]:
     """Return what the snapshots of each guest take on its disks, by node and number, and then by name."""
     found: dict[tuple[str, int], dict[str, int]] = {}
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         for full, size in ((node.snapshot_sizes.value if node.snapshot_sizes else None) or {}).items():
             match = _VOLUME.search(full)
             if match is not None:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from pvefleet.app.looking import begin
+from pvefleet.app.polling import begin
 from pvefleet.core.errors import UsageError
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.guest_lanes import Limits

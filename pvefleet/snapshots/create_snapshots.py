@@ -10,8 +10,8 @@ from typing import ClassVar
 from pvefleet.cluster import detached_tasks as detached
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import named
 from pvefleet.engine.detached import queue_ended
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -171,15 +171,15 @@ class CreateSnapshots(Procedure[Premise]):
             title=f"take snapshot {name} of {place.shown}{' with RAM' if ram else ''}",
             reads=READS,
             # Who takes one looks once more at its lock, and the task begins only when its turn comes.
-            recent=True,
+            allow_cached_facts=True,
             gate=(
                 *(partial(guest_marks.free, node=one.node, vmid=one.vmid) for one in together),
                 partial(detached.idle, node=node, task=place.task),
             ),
-            patience=self.wait,
+            gate_timeout=self.wait,
             act=(take(place, name, options, most=self._limits(premise).node),),
             done=(partial(guest_marks.has_snapshot, node=node, vmid=vmid, name=name),),
             settled=(partial(guest_marks.went_well, node=node, vmid=vmid, task=place.task, name=name, takes=True),),
             watch=(queue_ended(node),),
-            within=TASK_SECONDS,
+            timeout=TASK_SECONDS,
         )

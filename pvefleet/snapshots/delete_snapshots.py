@@ -13,8 +13,8 @@ from pvefleet.cluster.status import GuestState
 from pvefleet.cluster.verdict import Check
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count, listed, named
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import count, listed, named
 from pvefleet.engine.detached import queue_ended
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -248,7 +248,7 @@ class PruneSnapshots(_Deletion):
         return "delete the snapshots that no retention rule keeps"
 
     @property
-    def idle(self) -> str:
+    def nothing_to_do_reason(self) -> str:
         """Why nothing has to be done, where there is no step."""
         return "the retention rules keep all snapshots"
 
@@ -322,14 +322,14 @@ def delete(
         title=f"{'force-delete' if force else 'delete'} snapshot {name} of {place.shown}",
         reads=READS,
         # Locks and tasks are looked at once more on the node, and the task begins only when its turn comes.
-        recent=True,
+        allow_cached_facts=True,
         gate=gate,
-        patience=wait,
+        gate_timeout=wait,
         act=(free, drop(place, name, force=force, jobs=jobs, most=most)),
         done=(partial(guest_marks.lacks_snapshot, node=node, vmid=vmid, name=name),),
         settled=(partial(guest_marks.went_well, node=node, vmid=vmid, task=place.task, name=name, takes=False),),
         watch=(queue_ended(node),),
-        within=TASK_SECONDS,
+        timeout=TASK_SECONDS,
     )
 
 

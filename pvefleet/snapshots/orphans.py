@@ -50,7 +50,10 @@ def orphans(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()) -> 
     found += volume_orphans.of_guests(facts, chosen.guests)
     found += volume_orphans.of_nobody(facts, chosen.inventory.guests, on) if everywhere else ()
     unread = volume_orphans.unread(facts, chosen.guests, on, everywhere=everywhere)
-    read = {*pools(facts), *(node.name for node in facts.seen if node.volumes and node.volumes.value is not None)}
+    read = {
+        *pools(facts),
+        *(node.name for node in facts.responding_nodes if node.volumes and node.volumes.value is not None),
+    }
     told = lost_disk_findings(view(facts), lost.values(), {})
     shared = common(facts, (*chosen.findings, *told, *unread), read=len(read), unclear=chosen.unclear)
     if found:
@@ -148,5 +151,5 @@ def _orphan(facts: ClusterFacts, kind: OrphanKind, place: Place, dataset: str, n
 
 
 def _size(facts: ClusterFacts, node: str, name: str) -> int | None:
-    seen = next(one.snapshot_sizes for one in facts.seen if one.name == node)
+    seen = next(one.snapshot_sizes for one in facts.responding_nodes if one.name == node)
     return (seen.value or {}).get(name) if seen else None

@@ -17,11 +17,11 @@ from parsers.storage_cfg import Storage
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster import detached_tasks as tasks
 from pvefleet.cluster.status import GuestState
-from pvefleet.cluster.verdict import MET, Verdict, lost, unmet
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import listed
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED, Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -177,7 +177,7 @@ class RollbackGuest(Procedure[Premise]):
         )
         # Waited for before HA looks away, not meanwhile.
         free = partial(guest_marks.free, node=place.node, vmid=place.vmid)
-        first = replace(first, gate=(*first.gate, free), gate_reads=first.gate_reads | READS, patience=self.wait)
+        first = replace(first, gate=(*first.gate, free), gate_reads=first.gate_reads | READS, gate_timeout=self.wait)
         yield Lane((first, *others, *guest_state.verification_step(premise.promises)))
 
     def _roll_back(self, place: PlacedGuest) -> Step:
@@ -195,7 +195,7 @@ class RollbackGuest(Procedure[Premise]):
                 partial(guest_marks.has_snapshot, node=node, vmid=vmid, name=self.snapshot),
                 partial(tasks.idle, node=node, task=place.task),
             ),
-            patience=self.wait,
+            gate_timeout=self.wait,
             act=(
                 Command(node, probe, _PROBE_SECONDS, note=looks, may_refuse=True),
                 detached.start(node, task, argv, seconds=TASK_SECONDS),
@@ -205,7 +205,7 @@ class RollbackGuest(Procedure[Premise]):
                 partial(guest_marks.unlocked, node=node, vmid=vmid),
                 partial(stands_on, node=node, vmid=vmid, name=self.snapshot),
             ),
-            within=TASK_SECONDS,
+            timeout=TASK_SECONDS,
         )
 
 
@@ -338,8 +338,8 @@ def went_back(facts: ClusterFacts, *, node: str, vmid: int, task: str) -> Verdic
     verdict = tasks.not_failed(facts, node=node, task=task)
     if verdict.met or not verdict.final:
         return verdict
-    return lost(
-        verdict.why, passes=guest_marks.passes(verdict.why) and guest_marks.unlocked(facts, node=node, vmid=vmid).met
+    return failed_permanently(
+        verdict.why, transient=guest_marks.passes(verdict.why) and guest_marks.unlocked(facts, node=node, vmid=vmid).met
     )
 
 

@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from parsers.guest_conf import GuestSnapshot
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.status import GuestState
-from pvefleet.cluster.verdict import Verdict, lost
+from pvefleet.cluster.verdict import Verdict, failed_permanently
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import count
+from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.snapshots import (
@@ -71,7 +71,7 @@ def only(facts: ClusterFacts, selector: str) -> Guest:
 
 def held_back(_facts: ClusterFacts, *, why: str) -> Verdict:
     """Is a guest free to be changed that a risk keeps from it which nobody has taken? Never; the others are."""
-    return lost(why)
+    return failed_permanently(why)
 
 
 def findings(facts: ClusterFacts, chosen: Meant) -> Iterator[Finding]:

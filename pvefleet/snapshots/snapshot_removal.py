@@ -103,7 +103,7 @@ def _last_usable(facts: ClusterFacts, guest: Guest, whole: Sequence[GuestSnapsho
 
 def zone(facts: ClusterFacts) -> tzinfo:
     """Return the zone of the cluster: that of the first node that says it."""
-    seen = (node.replication.zone.value for node in facts.seen if node.replication)
+    seen = (node.replication.zone.value for node in facts.responding_nodes if node.replication)
     return next((one.zone for one in seen if one is not None), UTC)
 
 

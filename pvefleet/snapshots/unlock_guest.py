@@ -80,7 +80,7 @@ class UnlockGuest(Procedure[Premise]):
         return f"unlock guest {self.guest}"
 
     @property
-    def idle(self) -> str:
+    def nothing_to_do_reason(self) -> str:
         """Why nothing has to be done, where there is no step."""
         return f"guest {self.guest} is not locked"
 
@@ -115,7 +115,7 @@ class UnlockGuest(Procedure[Premise]):
                     ),
                     act=(unlock(place, (premise.lock,)),),
                     done=(partial(guest_marks.unlocked, node=place.node, vmid=place.vmid),),
-                    within=_WITHIN,
+                    timeout=_WITHIN,
                     atomic=True,
                 ),
             )

@@ -47,7 +47,7 @@ def lacking(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> tuple
 def of_nobody(facts: ClusterFacts, guests: Iterable[Guest], on: Sequence[str]) -> Iterator[Orphan]:
     """Yield the snapshots of guests that do not exist. *facts* hold VOLUMES and REPLICATION."""
     everybody, told = {guest.vmid for guest in guests}, set[str]()
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         for held in _held(facts, node.name) if not on or node.name in on else ():
             storage = (view(facts).storages or {}).get(held.storage)
             # Every node has the same to say of a shared one.
@@ -70,7 +70,9 @@ def unread(facts: ClusterFacts, guests: Iterable[Guest], on: Sequence[str], *, e
     A node that was not read at all is told of elsewhere.
     """
     storages = view(facts).storages or {}
-    whole = {node.name: {held.storage for held in _held(facts, node.name) if held.whole} for node in facts.seen}
+    whole = {
+        node.name: {held.storage for held in _held(facts, node.name) if held.whole} for node in facts.responding_nodes
+    }
     used = {
         (guest.node, storage)
         for guest in guests
@@ -78,7 +80,7 @@ def unread(facts: ClusterFacts, guests: Iterable[Guest], on: Sequence[str], *, e
         if storage not in storages or storages[storage].type not in _NEVER
     }
     if everywhere:
-        names = (node.name for node in facts.seen if not on or node.name in on)
+        names = (node.name for node in facts.responding_nodes if not on or node.name in on)
         used |= {(name, held.storage) for name in names for held in _held(facts, name)}
     missing: dict[str, list[str]] = {}
     for node, storage in sorted(used):
@@ -97,7 +99,7 @@ def _storages(guest: Guest) -> Iterator[str]:
 
 
 def _held(facts: ClusterFacts, node: str) -> tuple[StorageVolumes, ...]:
-    seen = next((one.volumes for one in facts.seen if one.name == node), None)
+    seen = next((one.volumes for one in facts.responding_nodes if one.name == node), None)
     return (seen.value if seen else None) or ()
 
 
@@ -105,7 +107,7 @@ def _held(facts: ClusterFacts, node: str) -> tuple[StorageVolumes, ...]:
 def _disks(facts: ClusterFacts) -> Mapping[str, Mapping[str, frozenset[str]]]:
     """Return the disks that are there, as ``STORAGE:DISK``, with the names of their snapshots, by node."""
     found: dict[str, dict[str, frozenset[str]]] = {}
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         mine = found.setdefault(node.name, {})
         for held in _held(facts, node.name):
             there = {disk_of(name) for name in held.names} if held.whole else set()

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from pvefleet.cluster.membership import Membership, conf_of_record
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import count
+from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.architecture import (
     EVEN_VOTES,
@@ -63,7 +63,7 @@ def single_link(subject: str, addresses: Mapping[str, int], *, free: int = 1) ->
 
 
 def _timers(facts: ClusterFacts, subject: str) -> Iterator[Finding]:
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         if node.cmap.value is None:
             continue
         token = node.cmap.value.int("runtime.config.totem.token")

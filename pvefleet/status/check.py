@@ -62,7 +62,7 @@ def check_report(
         *with_places(facts, members, tuple(architecture_findings(facts, members))),
         *among_guests(facts, members),
         *health_findings(facts, members),
-        *(one for node in facts.seen for one in unanswered(node)),
+        *(one for node in facts.responding_nodes for one in unanswered(node)),
         *certificate_findings(facts),
     ]
     # Several checks read the same source, and each reports its failure.
@@ -87,7 +87,7 @@ def check_report(
 
 
 def _of_guests(facts: ClusterFacts, members: Membership) -> Iterator[Finding]:
-    if any(node.guests for node in facts.seen):
+    if any(node.guests for node in facts.responding_nodes):
         inventory = guest_inventory(facts)
         yield from guest_findings(facts, members, inventory, inventory.guests)
 

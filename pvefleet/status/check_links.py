@@ -13,7 +13,7 @@ from dataclasses import replace
 from pvefleet.cluster.addresses import own_address, parsed
 from pvefleet.cluster.membership import Membership
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import count
+from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.architecture import COROSYNC_AMONG_GUESTS, SINGLE_LINK
 from pvefleet.guests.guest_inventory import guest_inventory
@@ -25,7 +25,7 @@ def with_places(facts: ClusterFacts, members: Membership, findings: Sequence[Fin
 
     Without PREFLIGHT among the *facts* they stay as they are.
     """
-    places = {node.name: _places(node, members) for node in facts.seen}
+    places = {node.name: _places(node, members) for node in facts.responding_nodes}
     alone = {name: links[0] for name, links in places.items() if links and links[0] and len(set(links)) == 1}
     used = _bridges(facts) if alone else Counter()
     lies = [f"{name}: on interface {place}{_beside(used[name, place])}" for name, place in alone.items()]
@@ -40,7 +40,7 @@ def with_places(facts: ClusterFacts, members: Membership, findings: Sequence[Fin
 
 def among_guests(facts: ClusterFacts, members: Membership) -> Iterator[Finding]:
     """Yield a finding where corosync has several links, and shares each of them with guests."""
-    places = {node.name: _places(node, members) for node in facts.seen}
+    places = {node.name: _places(node, members) for node in facts.responding_nodes}
     used = _bridges(facts)
     crowded = {
         name: on for name, on in places.items() if len(set(on)) > 1 and all(place and used[name, place] for place in on)

@@ -50,13 +50,13 @@ AREAS: Mapping[str, tuple[str, ...]] = {
 
 def source_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the failures of the sources that no other check reports."""
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         yield from unanswered(node, observations_at(node, ("room.storages", "preflight.free", "preflight.interfaces")))
         # A missing certificate has its own finding.
         signed = observations_at(node, ("certificates.signed",))
         yield from unanswered(node, (seen for seen in signed if seen.kind is ProblemKind.TIMED_OUT))
         yield from unanswered(node, observations_at(node, ("ceph.daemons",)))
-    with_ceph = [node for node in facts.seen if node.ceph and node.ceph.daemons.value]
+    with_ceph = [node for node in facts.responding_nodes if node.ceph and node.ceph.daemons.value]
     for path in ("ceph.status", "ceph.osds", "ceph.noout_by"):
         # Every monitor in quorum gives the same answer, so one answer is enough.
         if all(seen.problem for node in with_ceph for seen in observations_at(node, (path,))):
@@ -71,7 +71,7 @@ def selected(
     paths = [path for area, read in AREAS.items() if any(area.startswith(code[:3]) for code in only) for path in read]
     causes = {(finding.code, finding.subject) for finding in unread_nodes(facts, members) if paths}
     failures: set[Finding] = set()
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         failed = [seen for seen in observations_at(node, paths) if seen.problem]
         if any(seen.kind is ProblemKind.SKIPPED or seen is node.pmxcfs for seen in failed):
             causes |= {(PMXCFS_HANGS, node.name), (PMXCFS_NOT_RUNNING, node.name)}

@@ -66,9 +66,9 @@ def status_findings(facts: ClusterFacts, members: Membership, *, rpo_seconds: fl
     A replica may be *rpo_seconds* old; None: its age is not judged.
     """
     found = [*own_findings(facts, members), *run_findings(facts)]
-    if any(node.ha for node in facts.seen):
+    if any(node.ha for node in facts.responding_nodes):
         found += ha_findings(facts, members)
-    if any(node.replication for node in facts.seen):
+    if any(node.replication for node in facts.responding_nodes):
         found += replication_findings(facts, members, rpo_seconds=rpo_seconds)
     found += (*kernel_findings(facts), *agent_findings(facts), *remembered(facts))
     return _under_their_cause(found)
@@ -108,8 +108,10 @@ def status_report(facts: ClusterFacts, *, rpo_seconds: float | None = None) -> S
         nodes=node_rows(facts, members),
         links=link_rows(facts, members),
         guests=guest_rows(facts),
-        ha=ha_summary(facts, members) if any(node.ha for node in facts.seen) else None,
-        replication=replication_summary(facts, members) if any(node.replication for node in facts.seen) else None,
+        ha=ha_summary(facts, members) if any(node.ha for node in facts.responding_nodes) else None,
+        replication=replication_summary(facts, members)
+        if any(node.replication for node in facts.responding_nodes)
+        else None,
     )
 
 
@@ -199,7 +201,7 @@ def _addresses(peer: Peer | None) -> tuple[LinkAddress, ...]:
 
 
 def _state(node: NodeFacts, members: Membership) -> NodeState:
-    if not node.read:
+    if not node.responded:
         if members.seen_by(node.name):
             return NodeState.UNREACHED
         return NodeState.OFFLINE if members.partitions else NodeState.NOT_SEEN
@@ -251,7 +253,7 @@ def _guest_lists(facts: ClusterFacts, first: NodeFacts | None) -> Iterator[list[
     """Yield the guest lists that were read: the node's own first, then a quorate node's, then the other members'."""
     strangers = outsiders(facts)
     ranked = sorted(
-        (other for other in facts.seen if other is first or other.name not in strangers),
+        (other for other in facts.responding_nodes if other is first or other.name not in strangers),
         key=lambda other: (other is not first, not (other.quorum.value and other.quorum.value.quorate)),
     )
     for other in ranked:

@@ -6,8 +6,8 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.core.errors import ExitCode
+from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import count
 from pvefleet.status.clusters_report import ClusterRow, ClustersReport
 from pvefleet.views.rows import Cell, Column, print_rows
 

@@ -131,7 +131,7 @@ def _by_identity(database: Database) -> Mapping[str, tuple[str, Written]]:
 def _sides(facts: ClusterFacts, members: Membership) -> Iterator[_Apart]:
     record = conf_of_record(facts)
     groups: dict[int | str, list[tuple[NodeFacts, Database]]] = {}
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         held = node.database.value if node.database else None
         if held is None or in_no_cluster(node) or was_removed(node, record):
             continue
@@ -181,6 +181,6 @@ def _told(change: Undone) -> str:
 
 
 def _unanswered(facts: ClusterFacts) -> Iterator[Finding]:
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         if node.database is not None and not in_no_cluster(node):
             yield from unanswered(node, (node.database,))

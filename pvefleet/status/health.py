@@ -13,8 +13,8 @@ from pvefleet.cluster.links import flaps
 from pvefleet.cluster.membership import Membership, in_no_cluster
 from pvefleet.cluster.ssh_trust import host_key_findings
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count
 from pvefleet.core.versions import oldest
-from pvefleet.core.words import count
 from pvefleet.corosync.corosync_change import versions
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.health import HealthFacts
@@ -46,7 +46,7 @@ def health_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
         evidence = [f"{unit} is inactive on {name}" for name, units in off.items() for unit in sorted(units)]
         message = "the HA services are stopped, and no HA resources are configured"
         yield HA_SWITCHED_OFF.finding(subject, message, evidence, nodes=",".join(off))
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         health = node.health
         if health is None:
             continue
@@ -67,14 +67,14 @@ def _differences(facts: ClusterFacts) -> Iterator[Finding]:
         evidence = [f"{name} {version}" for name, version in by_node.items()]
         message = "the nodes run different versions of corosync"
         yield COROSYNC_VERSIONS_DIFFER.finding(subject, message, evidence, node=oldest(by_node))
-    keys = {n.name: n.health.authkey.value for n in facts.seen if n.health and n.health.authkey.value}
+    keys = {n.name: n.health.authkey.value for n in facts.responding_nodes if n.health and n.health.authkey.value}
     yield from authkey_findings(subject, keys)
     yield from _names_agree(facts)
 
 
 def _names_agree(facts: ClusterFacts) -> Iterator[Finding]:
     seen: dict[str, dict[frozenset[str], list[str]]] = {}
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         for resolved in (node.health.names.value or ()) if node.health else ():
             answers = frozenset(one for one in resolved.addresses if not _loopback(one))
             if not answers and resolved.name == node.pve_name:
@@ -87,7 +87,7 @@ def _names_agree(facts: ClusterFacts) -> Iterator[Finding]:
                 for ips, nodes in views.items()
             ]
             message = f"{name} does not resolve to the same address on all nodes"
-            asked = ",".join(node.name for node in facts.seen if node.health)
+            asked = ",".join(node.name for node in facts.responding_nodes if node.health)
             yield NAME_RESOLVES_DIFFERENTLY.finding(name, message, evidence, nodes=asked)
 
 
@@ -124,7 +124,7 @@ def _switched_off(facts: ClusterFacts, membership: Membership) -> Mapping[str, C
         return {}
     stopped = {
         node.name: _HA & {unit for unit, state in node.health.units.value or () if state == "inactive"}
-        for node in facts.seen
+        for node in facts.responding_nodes
         if node.health
     }
     return {name: units for name, units in stopped.items() if units}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import listed, size
+from pvefleet.core.formatting import listed, size
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.storage import DISK_FULL, STORAGE_SILENT
 
@@ -17,7 +17,7 @@ _FULL = 0.95
 def storage_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield one finding for each node that lacks room, and one for each storage that is offline somewhere."""
     offline: dict[str, list[str]] = {}
-    for node in facts.seen:
+    for node in facts.responding_nodes:
         if full := tuple(_full(node)):
             yield DISK_FULL.finding(node.name, f"{node.name}: {full[0]}", full[1:])
         for one in (node.room.storages.value if node.room else None) or ():

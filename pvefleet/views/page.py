@@ -11,8 +11,8 @@ from jinja2 import Environment, FunctionLoader, StrictUndefined
 from rich.text import Text
 
 from pvefleet.core.finding import Finding, fix_parts
+from pvefleet.core.formatting import duration
 from pvefleet.core.release import VERSION
-from pvefleet.core.words import duration
 from pvefleet.views.alike import told
 
 

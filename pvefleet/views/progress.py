@@ -14,7 +14,7 @@ from rich.status import Status
 from rich.text import Text
 
 from pvefleet.cluster.run import RunEvent
-from pvefleet.core.words import duration
+from pvefleet.core.formatting import duration
 from pvefleet.views.console import console as console_on
 from pvefleet.views.console import print_led
 from pvefleet.views.outlet import run_under_way, uninterrupted

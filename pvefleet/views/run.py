@@ -25,8 +25,8 @@ from pvefleet.cluster.run import (
     says,
 )
 from pvefleet.core.finding import Severity
+from pvefleet.core.formatting import duration, listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.words import duration, listed
 from pvefleet.findings.catalogue import singly
 from pvefleet.views.console import print_advice, print_command, print_led
 from pvefleet.views.findings import print_findings

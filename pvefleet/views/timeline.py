@@ -9,7 +9,7 @@ from rich.text import Text
 
 from pvefleet.cluster.run import RunState
 from pvefleet.cluster.timeline import QuorumSpell, Span, TimelineReport
-from pvefleet.core.words import count, duration
+from pvefleet.core.formatting import count, duration
 from pvefleet.views.console import print_led, split_command
 from pvefleet.views.rows import Cell, Column, print_rows
 from pvefleet.views.run import phase_words

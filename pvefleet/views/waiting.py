@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from math import ceil
 
-from pvefleet.core.words import duration
+from pvefleet.core.formatting import duration
 
 _FEW = 8
 """So many nodes are all told by their names."""

@@ -8,7 +8,7 @@ from functools import partial
 
 from pvefleet.app.change import ChangeOptions, Informed, change
 from pvefleet.app.consent import read_accepts
-from pvefleet.app.looking import ask_qnetd
+from pvefleet.app.polling import ask_qnetd
 from pvefleet.cluster.preflight import PreflightReport
 from pvefleet.cluster.report_fields import by_severity
 from pvefleet.cluster.run import PlanReport, RunReport

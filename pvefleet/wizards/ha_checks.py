@@ -9,7 +9,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report_fields import by_severity
 from pvefleet.cluster.status import GuestState
 from pvefleet.core.finding import Finding
-from pvefleet.core.words import listed
+from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.architecture import EVEN_VOTES, SINGLE_LINK, TWO_NODES_WITHOUT_QDEVICE
 from pvefleet.findings.ha import (
@@ -30,7 +30,7 @@ from pvefleet.ha.forecast import Fate
 from pvefleet.ha.ha_findings import agent_findings
 from pvefleet.ha.ha_placement import held
 from pvefleet.ha.manage_rules import conflict_findings
-from pvefleet.ha.rule_wish import sid_of
+from pvefleet.ha.rule_request import sid_of
 from pvefleet.ha.what_if import Supposition, what_if
 from pvefleet.ha.what_if_report import GuestFate
 from pvefleet.status.architecture import architecture_findings

@@ -19,8 +19,8 @@ from pvefleet.guests.guest_list import choose
 from pvefleet.guests.selector import parse
 from pvefleet.ha import guests_command, rules_command
 from pvefleet.ha.manage_rules import conflict_findings
+from pvefleet.ha.rule_request import sid_of, wished_group, wished_rule
 from pvefleet.ha.rule_settings import RuleSettings, groups, require_groups, require_rules, rules
-from pvefleet.ha.rule_wish import sid_of, wished_group, wished_rule
 from pvefleet.wizards.ha_report import HaAnswers, HaStage, HaStageKind
 from pvefleet.wizards.replica_nodes import partly_replicated, ranked
 from pvefleet.wizards.supposed_ha import view_of, with_guests, with_members, with_rule

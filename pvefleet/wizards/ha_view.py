@@ -5,7 +5,7 @@ from __future__ import annotations
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.core.words import listed
+from pvefleet.core.formatting import listed
 from pvefleet.views.console import print_led
 from pvefleet.views.findings import Say, print_findings
 from pvefleet.views.translation import _, translator

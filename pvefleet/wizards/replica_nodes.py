@@ -14,7 +14,7 @@ from pvefleet.guests.snapshot_disks import view
 from pvefleet.ha import rules_command
 from pvefleet.ha.guest_steps import DISABLED, IGNORED
 from pvefleet.ha.node_choice import bonds
-from pvefleet.ha.rule_wish import known_nodes, sid_of
+from pvefleet.ha.rule_request import known_nodes, sid_of
 from pvefleet.wizards.supposed_ha import view_of
 
 

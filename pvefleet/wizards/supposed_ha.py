@@ -10,8 +10,8 @@ from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.guest_inventory import Guest
+from pvefleet.ha.rule_request import sid_of
 from pvefleet.ha.rule_settings import RuleSettings, with_group, with_rules
-from pvefleet.ha.rule_wish import sid_of
 
 
 def view_of(facts: ClusterFacts) -> HaView:

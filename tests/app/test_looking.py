@@ -7,7 +7,7 @@ from typing import Any, cast
 
 import pytest
 
-from pvefleet.app import looking
+from pvefleet.app import polling
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.evidence.liveness_monitor import LivenessMonitor
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -56,13 +56,13 @@ class Silence:
         monkeypatch.setattr(Environment, "pause", lambda _, seconds: self.pause(seconds))
         monkeypatch.setattr(Fleet, "facts", lambda *_: self.read())
         monkeypatch.setattr(
-            looking,
+            polling,
             "_proofs",
             lambda _, facts, *__: (proof("pve02", suffices=not (self.doubted and facts is self.reads[0])),),
         )
         entries = tuple(NodeEntry(name, name, "lab", Endpoint("192.0.2.9", 22)) for name in ("pve01", "pve02", "pve03"))
         fleet = Fleet(Environment({}, False), "lab", (), entries, (), Policy())
-        return looking.observe(fleet, frozenset({Section.EVIDENCE}), cast(LivenessMonitor, self), {})
+        return polling.observe(fleet, frozenset({Section.EVIDENCE}), cast(LivenessMonitor, self), {})
 
 
 @pytest.mark.parametrize(("seconds", "reads", "ended"), [(0.0, 1, 1.0), (0.2, 1, 1.0), (0.6, 2, 2.0), (2.5, 2, 3.5)])

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from paramiko import ECDSAKey
 
-from pvefleet.app.meanwhile import shown_meanwhile
+from pvefleet.app.poll_progress import shown_meanwhile
 from pvefleet.core.node import Node
 from pvefleet.fleet.fleet import Fleet
 from tests.support.fleets import fleet_of

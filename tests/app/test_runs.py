@@ -232,7 +232,7 @@ def test_with_a_replaced_key_the_lease_is_given_up_and_what_stays_set_is_named(c
     premise = replace(RESTART.premise(World(2).facts(Section.COROSYNC, Section.HA)), disarms="pve01")
     whose = ClusterFingerprint("b" * 64)
     header = replace(HEADER, fingerprint=whose, premise=json.dumps(encode(premise)))
-    disarms = next(step for lane in RESTART.lanes(premise) for step in lane.steps if step.until)
+    disarms = next(step for lane in RESTART.lanes(premise) for step in lane.steps if step.restored_by)
     for name in NAMES:
         journal(tmp_path / name / "runs", header)
         intent = Entry(1, 1, "2026-11-21T03:21:04Z", disarms.id, Phase.INTENT)

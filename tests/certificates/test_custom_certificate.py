@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives import serialization
 from pvefleet.certificates.custom_certificate import DeleteCertificate, SetCertificate
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import planning, runs
-from pvefleet.engine.site import Site
+from pvefleet.engine.run_context import RunContext
 from tests.support.certificate_stage import CertificateStage, fingerprint, staged
 from tests.support.certificates import CUSTOM, NODE
 from tests.support.stage import Process
@@ -42,7 +42,7 @@ def run(process: Process, procedure: Any, key: str = "") -> RunReport:
     return runs.start(plan, site, RUN)
 
 
-def with_key(process: Process, key: str) -> Site:
+def with_key(process: Process, key: str) -> RunContext:
     return replace(process.site(), typed=lambda _name: key.encode())
 
 

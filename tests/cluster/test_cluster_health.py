@@ -60,9 +60,9 @@ def test_a_cable_between_two_others_is_no_fault_of_a_nodes_own_links() -> None:
         world[one].overrides["links"] = (0, first + head + down, "")
     facts = world.facts()
 
-    assert cluster_health.links_whole(facts, node="pve03").met
-    assert not cluster_health.links_whole(facts, node="pve02").met
-    assert not cluster_health.links_whole(facts).met
+    assert cluster_health.all_links_connected(facts, node="pve03").met
+    assert not cluster_health.all_links_connected(facts, node="pve02").met
+    assert not cluster_health.all_links_connected(facts).met
 
 
 @pytest.mark.parametrize(
@@ -110,4 +110,4 @@ def test_where_etc_pve_takes_no_writes_it_says_why_and_whether_that_may_pass(
 
     verdict = cluster_health.pmxcfs_writable(world.facts(Section.BASE), node="pve02")
 
-    assert (verdict.met, verdict.why, verdict.passes) == (not why, why, passes)
+    assert (verdict.met, verdict.why, verdict.transient) == (not why, why, passes)

@@ -334,7 +334,7 @@ def test_an_armed_watchdog_refuses_until_the_risk_is_taken_by_name(stage: Stage)
     assert refused.exit_code == 3
     assert taken.refusals == ()
     (step,) = (step for step in plan.lanes[0].steps if step.id == "restart/pve02")
-    assert sum(command.timeout for command in step.act) + step.within == 40.0, "20 s before the watchdog's time"
+    assert sum(command.timeout for command in step.act) + step.timeout == 40.0, "20 s before the watchdog's time"
 
 
 def test_a_guest_on_its_way_is_waited_for_or_risked_by_name(stage: Stage) -> None:

@@ -11,8 +11,8 @@ import pytest
 
 from pvefleet.cluster.run import RunState
 from pvefleet.drain import going_down
-from pvefleet.engine.conductor import Conductor
 from pvefleet.engine.guard import BASE
+from pvefleet.engine.scheduler import Scheduler
 from tests.drain.test_drain import run
 from tests.drain.test_shutdown_cluster import SHUTDOWN
 from tests.support.site_stage import site
@@ -61,14 +61,14 @@ def test_cluster_shutdown_succeeds_if_a_node_answers_again_while_it_powers_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stage = site(tmp_path)
-    play = Conductor.play
+    play = Scheduler.play
 
     def play_then_answer(*arguments: Any, **options: Any) -> Any:
         stops = play(*arguments, **options)
         stage.world["pve03"].unreachable = None
         return stops
 
-    monkeypatch.setattr(Conductor, "play", play_then_answer)
+    monkeypatch.setattr(Scheduler, "play", play_then_answer)
 
     report = run(stage, SHUTDOWN)
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.verdict import MET, Verdict, first_unmet, lost, unmet
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.engine.drive import (
     Act,
     Failed,
@@ -39,8 +39,8 @@ def step(name: str, *, gate: bool = True, done: bool = False, until: str = "") -
         act=(),
         done=(check(done, "not done"),),
         settled=(check(True, ""),),
-        within=1.0,
-        until=until,
+        timeout=1.0,
+        restored_by=until,
     )
 
 
@@ -73,7 +73,7 @@ def test_the_last_look_of_a_step_takes_in_what_the_next_one_begins_with_where_th
     recent: bool, ahead: frozenset[Section]
 ) -> None:
     reads, gate_reads = frozenset({Section.HA}), frozenset({Section.ZFS})
-    following = replace(step("b"), reads=reads, gate_reads=gate_reads, recent=recent)
+    following = replace(step("b"), reads=reads, gate_reads=gate_reads, allow_cached_facts=recent)
     effects = drive(Lane((step("a"), following)), History())
     asked = [effects.send(answer) for answer in (None, FACTS, None)]
 
@@ -89,7 +89,7 @@ def test_what_the_world_shows_already_is_not_done_again() -> None:
 
 
 def test_a_gate_that_was_shut_a_moment_ago_is_looked_at_anew_before_it_refuses() -> None:
-    recent = replace(step("a", gate=False), recent=True)
+    recent = replace(step("a", gate=False), allow_cached_facts=True)
 
     seen, _ = play(Lane((recent,)), History(), {})
 
@@ -97,7 +97,7 @@ def test_a_gate_that_was_shut_a_moment_ago_is_looked_at_anew_before_it_refuses()
 
 
 def test_what_passes_is_looked_at_once_more_before_it_refuses() -> None:
-    slow = Verdict(False, "/etc/pve on pve01 did not answer", passes=True)
+    slow = Verdict(False, "/etc/pve on pve01 did not answer", transient=True)
 
     seen, _ = play(Lane((replace(step("a"), gate=(lambda _: slow,)),)), History(), {})
 
@@ -105,7 +105,7 @@ def test_what_passes_is_looked_at_once_more_before_it_refuses() -> None:
 
 
 def test_where_all_has_to_stay_well_what_has_come_right_a_moment_ago_is_not_well() -> None:
-    held = replace(step("a", gate=False), recent=True, hold=3.0)
+    held = replace(step("a", gate=False), allow_cached_facts=True, stable_for=3.0)
 
     seen, _ = play(Lane((held,)), History(), {})
 
@@ -218,9 +218,10 @@ def test_one_that_has_ended_and_whose_effect_is_gone_goes_through_its_gate_again
 
 def test_what_will_not_hold_any_more_is_told_before_what_may_still_come() -> None:
     checks = tuple(
-        (lambda _facts, one=one: one) for one in (MET, unmet("not a member yet"), lost("the task has failed"))
+        (lambda _facts, one=one: one)
+        for one in (MET, unmet("not a member yet"), failed_permanently("the task has failed"))
     )
 
-    assert first_unmet(checks, FACTS) == lost("the task has failed")
+    assert first_unmet(checks, FACTS) == failed_permanently("the task has failed")
     assert first_unmet(checks[:2], FACTS) == unmet("not a member yet")
     assert first_unmet(checks[:1], FACTS) == MET

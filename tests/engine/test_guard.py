@@ -20,12 +20,12 @@ from pvefleet.engine.guard import (
     Guard,
     Part,
     act,
-    calm,
     failure,
-    last_words,
+    last_output_line,
+    lease_idle_seconds,
     runs,
-    said,
     seconds,
+    split_step_output,
 )
 from pvefleet.engine.procedure import REFUSED, Command, Queued
 from pvefleet.facts.certificates import AUTHORITY
@@ -58,7 +58,7 @@ def test_the_first_command_that_failed_is_quoted(output: str, said: str) -> None
     [("", "no output"), ("armed\nexit 0\nthe record has changed\n\nexit 75\n", "the record has changed")],
 )
 def test_one_that_refuses_is_quoted_by_its_last_line(output: str, said: str) -> None:
-    assert last_words(output) == said
+    assert last_output_line(output) == said
 
 
 @pytest.mark.parametrize(
@@ -66,7 +66,7 @@ def test_one_that_refuses_is_quoted_by_its_last_line(output: str, said: str) -> 
     [("ever\n", inf), ("1700000010.500 1700000008.450\n", 2.0), ("17.0 17.01\n", 0.0), ("", 0.0), ("17.0 -\n", 0.0)],
 )
 def test_how_long_nobody_had_a_lease_is_known_or_taken_for_no_time_at_all(output: str, seconds: float) -> None:
-    assert calm(output) == pytest.approx(seconds)
+    assert lease_idle_seconds(output) == pytest.approx(seconds)
 
 
 def given_up(tmp_path: Path, refusals: int, meanwhile: str = ":") -> Path:
@@ -119,7 +119,7 @@ def test_queued_commands_begin_behind_the_others_of_their_step_unless_one_of_tho
     done = subprocess.run(argv, input=script, capture_output=True, text=True, timeout=20, check=False, cwd=tmp_path)
 
     assert (done.returncode, done.stderr) == (Guard.OK, "")
-    assert said(done.stdout, "7") == {
+    assert split_step_output(done.stdout, "7") == {
         0: ("none yet\nexit 0\nexit 0\n", False),
         1: (f"whom?\nexit {REFUSED}\n", True),
         2: ("alone\nexit 0\n", False),
@@ -165,7 +165,7 @@ def test_nothing_is_run_while_another_command_acts_on_the_node(tmp_path: Path) -
 def test_a_command_is_ended_at_its_limit(tmp_path: Path) -> None:
     done = acted(tmp_path, Command("pve01", ("sleep", "60"), 0.1))
 
-    assert (done.returncode, said(done.stdout, "7")) == (Guard.OK, {0: ("exit 124\n", False)})
+    assert (done.returncode, split_step_output(done.stdout, "7")) == (Guard.OK, {0: ("exit 124\n", False)})
 
 
 def test_queued_commands_are_begun_together_and_so_is_the_time_that_takes() -> None:
@@ -177,8 +177,8 @@ def test_queued_commands_are_begun_together_and_so_is_the_time_that_takes() -> N
 
 
 def test_what_a_script_did_not_come_to_is_missing_in_what_it_says() -> None:
-    assert said("one\nexit 0\n@7 0 \ntwo\n", "7") == {0: ("one\nexit 0\n", False)}
-    assert said("", "7") == {}
+    assert split_step_output("one\nexit 0\n@7 0 \ntwo\n", "7") == {0: ("one\nexit 0\n", False)}
+    assert split_step_output("", "7") == {}
 
 
 @pytest.mark.parametrize("hangs", [False, True])

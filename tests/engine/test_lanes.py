@@ -12,7 +12,7 @@ from typing import ClassVar
 import pytest
 
 from pvefleet.cluster.run import RunEvent, RunReport, RunState
-from pvefleet.cluster.verdict import MET, Verdict, lost, unmet
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.errors import ExitCode, Interrupted
 from pvefleet.core.finding import Finding
 from pvefleet.engine import copies, planning, runs
@@ -78,7 +78,9 @@ class Crates:
         if crate not in self.failed:
             return MET
         return (
-            lost(f"{crate} has burst") if crate in self.broken else lost(f"{crate} slipped", undone=True, passes=True)
+            failed_permanently(f"{crate} has burst")
+            if crate in self.broken
+            else failed_permanently(f"{crate} slipped", undone=True, transient=True)
         )
 
     def is_free(self, _facts: ClusterFacts, *, crate: str) -> Verdict:
@@ -132,8 +134,8 @@ class Pack(Procedure[Premise]):
                 watch=(Command("pve01", ("/bin/sh", "-c", 'echo watch >>"$STAGE_ASKED"'), 5.0),)
                 if self.watched
                 else (),
-                within=30.0,
-                patience=self.patience,
+                timeout=30.0,
+                gate_timeout=self.patience,
             )
             yield Lane((step,), (Use(f"node:{home(crate)}", 2),))
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.engine import copies, runs
-from pvefleet.engine.acting import superseded
+from pvefleet.engine.step_execution import superseded
 from pvefleet.snapshots.create_snapshots import CreateSnapshots
 from tests.snapshots.test_create_snapshots import RUN, planned, world
 from tests.support.snapshot_stage import staged

@@ -10,7 +10,7 @@ from typing import ClassVar
 import pytest
 
 from pvefleet.cluster.run import RunReport, RunState
-from pvefleet.cluster.verdict import MET, Verdict, lost
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 from pvefleet.engine import copies, planning, runs
@@ -37,17 +37,17 @@ def run_steps(folder: Path, *names: str, final: tuple[str, ...] = (), abort: boo
     def build_step(name: str) -> Step:
         def is_done(_facts: ClusterFacts) -> Verdict:
             ran = not step.act or ("pve01", f"systemctl start {name}") in stage.asked
-            return MET if ran and "fails" not in name else lost(f"{name} has no effect")
+            return MET if ran and "fails" not in name else failed_permanently(f"{name} has no effect")
 
         command = Command("pve01", ("systemctl", "start", name), 5.0)
-        step = Step(id=name, title=name, gate=(), act=(command,), done=(is_done,), within=5.0)
+        step = Step(id=name, title=name, gate=(), act=(command,), done=(is_done,), timeout=5.0)
         match name.partition("-")[0]:
             case "check":
                 step = replace(step, act=())
             case "verify":
                 step = replace(step, act=(), verifies=True)
             case "temporary":
-                step = replace(step, until="restore")
+                step = replace(step, restored_by="restore")
         return step
 
     @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ from pvefleet.engine.procedure import Step
 from pvefleet.engine.settling import Settling
 from tests.support.world import World
 
-STEP = Step(id="a", title="a", gate=(), act=(), done=(), within=100.0)
+STEP = Step(id="a", title="a", gate=(), act=(), done=(), timeout=100.0)
 
 
 @pytest.mark.parametrize(

@@ -7,8 +7,8 @@ from pvefleet.engine.journal import Entry
 from pvefleet.engine.procedure import Lane, Step
 from pvefleet.engine.shown import told_steps
 
-CLEAR = Step(id="clear", title="clear what is left", gate=(), act=(), done=(), within=1.0, mends=True)
-JOIN = Step(id="join", title="join", gate=(), act=(), done=(), within=1.0)
+CLEAR = Step(id="clear", title="clear what is left", gate=(), act=(), done=(), timeout=1.0, is_cleanup=True)
+JOIN = Step(id="join", title="join", gate=(), act=(), done=(), timeout=1.0)
 
 
 def told(phase: str) -> list[str]:

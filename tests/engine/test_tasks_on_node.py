@@ -15,7 +15,7 @@ import pytest
 
 from pvefleet.engine import tasks, tasks_on_node
 from pvefleet.engine.detached import queue_ended
-from pvefleet.engine.guard import BASE, said
+from pvefleet.engine.guard import BASE, split_step_output
 from pvefleet.engine.procedure import REFUSED, Command, Queued
 from pvefleet.facts import detached as facts
 from pvefleet.facts.detached import FOLDER, DetachedTask
@@ -49,7 +49,7 @@ class Machine:
         done = self.run(f'dir={self.root} results=\n: >"$dir/out"\nset -- {numbers}\n{begin}\necho "$results"')
         assert (done.returncode, done.stderr) == (0, "")
         self.results = done.stdout.split("\n")[1:-1]
-        return said((self.root / "out").read_text(), NONCE)
+        return split_step_output((self.root / "out").read_text(), NONCE)
 
     def start(self, *argv: str, task: str = "take-100", **options: object) -> str:
         """Begin one command; what is said of it."""

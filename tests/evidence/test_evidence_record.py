@@ -58,7 +58,7 @@ def gathered(
     made: HaWorld, *, entry: NodeEntry = ENTRY, without: str = "", power: tuple[PowerReading, ...] = ()
 ) -> Evidence:
     facts = facts_of(made)
-    peers = [node.name for node in facts.seen if node.name not in (entry.name, without)]
+    peers = [node.name for node in facts.responding_nodes if node.name not in (entry.name, without)]
     return evidence(entry, facts, Sighting(nothing_heard(suspect(entry, facts), *peers), power=power))
 
 

@@ -90,7 +90,7 @@ def test_an_unresponsive_node_that_does_not_own_the_guest_does_not_matter() -> N
 def test_a_non_ha_guest_in_another_state_fails_after_a_second_poll(
     status: str, promise: GuestPromise, reason: str
 ) -> None:
-    assert judge(with_vm(status), promise) == Verdict(False, reason, final=True, twice=True)
+    assert judge(with_vm(status), promise) == Verdict(False, reason, final=True, needs_second_poll=True)
 
 
 def test_ha_error_fails_at_once_even_while_another_guest_migrates() -> None:
@@ -99,7 +99,7 @@ def test_ha_error_fails_at_once_even_while_another_guest_migrates() -> None:
 
     verdict = judge(world, GuestPromise(101, "lxc", running=True), RUNNING)
 
-    assert (verdict.met, verdict.final, verdict.twice) == (False, True, False)
+    assert (verdict.met, verdict.final, verdict.needs_second_poll) == (False, True, False)
     assert verdict.why.startswith(
         "VM 100 is stopped on pve02, expected running (HA state: error). To recover the HA resource: fab ha.recover "
         "100; CT 101"

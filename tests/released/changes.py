@@ -37,7 +37,7 @@ from pvefleet.ha.manage_groups import AddGroup, RemoveGroup, SetGroup
 from pvefleet.ha.manage_guests import AddGuests, DisableGuests, EnableGuests, RemoveGuests, SetGuests
 from pvefleet.ha.manage_rules import AddRule, RemoveRule, SetRule
 from pvefleet.ha.recover_guest import RecoverGuest
-from pvefleet.ha.rule_wish import RuleWish
+from pvefleet.ha.rule_request import RuleWish
 from pvefleet.joining.create import Create
 from pvefleet.joining.join import Join
 from pvefleet.joining.qdevice import RemoveQdevice, SetUpQdevice

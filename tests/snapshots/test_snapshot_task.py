@@ -53,7 +53,7 @@ class NodeOfOne:
         with (self.root / "log").open("wb") as out:
             status = self._run(command.argv, out)
             if status and command.queued:
-                status = self._run(command.queued.mend, out, said=str(status))
+                status = self._run(command.queued.on_failure, out, said=str(status))
         return status, (self.root / "log").read_text()
 
     def _run(self, argv: Sequence[str], out: BinaryIO, **variables: str) -> int:

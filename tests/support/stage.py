@@ -18,7 +18,7 @@ from pvefleet.cluster.run import RunEvent
 from pvefleet.core.errors import NodeError, Unreachable, UnreachableReason
 from pvefleet.core.evidence import Proof
 from pvefleet.core.node import CommandResult, Node, Outcome
-from pvefleet.engine.site import Site
+from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.qnetd import QnetdFacts
 from pvefleet.facts.section import Login, Reads, Section
@@ -207,9 +207,9 @@ class Process:
             self.at_moment(self.moments)
         self.moments += 1
 
-    def site(self) -> Site:
+    def site(self) -> RunContext:
         """Return what the engine is handed."""
-        return Site(
+        return RunContext(
             cluster=self.stage.world.name,
             nodes={name: StageNode(self, name) for name in self.stage.world.nodes},
             observe=self._observe,

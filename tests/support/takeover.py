@@ -39,7 +39,7 @@ def take_up(
     (found,) = unfinished
     epoch = max([last_epoch(found.entries), *(one.epoch for one in known.leases)]) + 1
     found_procedure = runs.procedure_of(found.header, procedure)
-    away = {name for name, _ in known.unread} & set(getattr(found_procedure, "dispensable", ()))
+    away = {name for name, _ in known.unread} & set(getattr(found_procedure, "optional_for_undo", ()))
     holders = [site.nodes[name] for name in found.header.nodes if name not in away]
     SWEPT[f"{procedure.name} {sweep}"] += 1
     return how(found, found_procedure, site, epoch, holders)

@@ -12,7 +12,7 @@ from pvefleet.core.errors import ExitCode, PvefleetError
 from pvefleet.core.finding import Finding
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
-from pvefleet.engine.site import Site
+from pvefleet.engine.run_context import RunContext
 from tests.released.changes import CHANGES, Change
 from tests.support.timeouts import Timeout, Timeouts, names_an_unread_source
 
@@ -27,7 +27,7 @@ class Result:
     error: str = ""
 
 
-def planned(change: Change, site: Site, *accepts: Accept) -> Result:
+def planned(change: Change, site: RunContext, *accepts: Accept) -> Result:
     try:
         report = planning.plan(change.procedure, site.observe(change.procedure.reads), accepts).report
     except PvefleetError as error:

@@ -44,7 +44,7 @@ def _nothing_typed(name: str) -> bytes:
 
 
 @dataclass(frozen=True, slots=True)
-class Site:
+class RunContext:
     """The outside of one run. *folder* is where this machine keeps runs, *typed* gives what an operator has typed."""
 
     cluster: str

@@ -15,7 +15,7 @@ from pvefleet.engine.guard import Guard, Part
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.lease import WAIT, Lease
 from pvefleet.engine.procedure import Command, Step
-from pvefleet.engine.site import Site
+from pvefleet.engine.run_context import RunContext
 
 Leg = tuple[str, tuple[Command, ...]]
 """Consecutive commands for one node."""
@@ -35,7 +35,7 @@ class StepExecution:
     @property
     def next(self) -> list[Leg]:
         """What may run now: what comes first, or all at once where every node is by itself."""
-        return self.left if self.step.apart else self.left[:1]
+        return self.left if self.step.parallel else self.left[:1]
 
     def take(self, leg: Leg, said: NotRun | Failed | None) -> None:
         """Note what became of one of those."""
@@ -56,7 +56,7 @@ class StepExecution:
 def legs(step: Step) -> list[Leg]:
     """Return a step's commands, those that follow one another on one node together."""
     groups: list[Leg] = []
-    for command in sorted(step.act, key=lambda one: one.node) if step.apart else step.act:
+    for command in sorted(step.act, key=lambda one: one.node) if step.parallel else step.act:
         if groups and groups[-1][0] == command.node:
             groups[-1] = (command.node, (*groups[-1][1], command))
         else:
@@ -66,7 +66,7 @@ def legs(step: Step) -> list[Leg]:
 
 def run(
     deeds: Sequence[StepExecution],
-    site: Site,
+    site: RunContext,
     lease: Lease,
     *,
     before: Sequence[str] = (),
@@ -111,10 +111,10 @@ def run(
     return missed
 
 
-def _part(deed: StepExecution, leg: Leg, site: Site) -> Part:
+def _part(deed: StepExecution, leg: Leg, site: RunContext) -> Part:
     name, commands = leg
     result = replace(deed.intent, phase="result", why=name)
-    whole = [replace(one, stdin=site.typed(one.typed)) if one.typed else one for one in commands]
+    whole = [replace(one, stdin=site.typed(one.stdin_prompt)) if one.stdin_prompt else one for one in commands]
     return Part(whole, deed.intent.line, result.line)
 
 
@@ -131,13 +131,13 @@ def _understood(name: str, answer: _Said | None, nonce: str, count: int) -> Sequ
         return [Pausing(f"{name}: {text}")] * count
     if answer.exit in set(Guard) - {Guard.OK}:
         return [NotRun(f"{name}: {text}")] * count
-    known = guard.said(answer.text, nonce)
+    known = guard.split_step_output(answer.text, nonce)
     return [_one(name, *known[number]) if number in known else None for number in range(count)]
 
 
 def _one(name: str, text: str, declined: bool) -> Declined | Failed | None:
     if declined:
-        return Declined(f"{name} reported: {guard.last_words(text)}")
+        return Declined(f"{name} reported: {guard.last_output_line(text)}")
     failed = guard.failure(text)
     return Failed(f"{name} reported: {failed}") if failed else None
 

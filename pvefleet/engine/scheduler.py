@@ -17,8 +17,7 @@ from pvefleet.cluster.verdict import Verdict
 from pvefleet.core.errors import Refused
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.remote_files import script
-from pvefleet.engine import acting, copies, guard, late_nodes, lease, tasks
-from pvefleet.engine.acting import StepExecution
+from pvefleet.engine import copies, guard, late_nodes, lease, step_execution, tasks
 from pvefleet.engine.cfs_locks import LockWaiter
 from pvefleet.engine.drive import (
     Act,
@@ -40,8 +39,9 @@ from pvefleet.engine.lease import Lease
 from pvefleet.engine.observations import Looks
 from pvefleet.engine.pace import MANY, Pace
 from pvefleet.engine.procedure import Command, Lane, Step
+from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.settling import Settling
-from pvefleet.engine.site import Site
+from pvefleet.engine.step_execution import StepExecution
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 
@@ -87,13 +87,13 @@ class _Player:
 
 
 @dataclass
-class Conductor:
+class Scheduler:
     """One process's attempt at a run. Its holders have the lease and the journal; who is silent missed an entry.
 
     *past* holds the journal entries of earlier attempts.
     """
 
-    site: Site
+    site: RunContext
     lease: Lease
     holders: tuple[Node, ...]
     looks: Looks
@@ -116,7 +116,7 @@ class Conductor:
         for step in (step for lane in lanes for step in lane.steps):
             # One that only mends goes by the number of the step that it makes way for.
             self._position[step.id] = self.count + 1
-            self.count += not step.mends
+            self.count += not step.is_cleanup
         waiting, final = [lane for lane in lanes if not lane.final], [lane for lane in lanes if lane.final]
         playing, stops = list[_Player](), list[Stopped]()
         while True:
@@ -142,7 +142,7 @@ class Conductor:
         used = Counter(use.name for player in playing for use in player.lane.uses)
         left = []
         for lane in waiting:
-            if all(used[use.name] < use.most for use in lane.uses):
+            if all(used[use.name] < use.max_parallel for use in lane.uses):
                 used.update(use.name for use in lane.uses)
                 playing.append(_Player(lane, drive(lane, history)))
             else:
@@ -172,7 +172,7 @@ class Conductor:
     def _record(self, players: Sequence[_Player]) -> None:
         records = [one.effect for one in players if isinstance(one.effect, Record)]
         # Nobody needs to know that there was nothing to mend.
-        told = [one for one in records if not (one.step.mends and one.phase is Phase.ALREADY)]
+        told = [one for one in records if not (one.step.is_cleanup and one.phase is Phase.ALREADY)]
         # What a step has come to can be seen: it is written down with what comes next, before anything else is done.
         self._unwritten += [self.entry(one.step.id, one.phase, one.why) for one in told]
         for one in told:
@@ -195,14 +195,14 @@ class Conductor:
         before = [entry.line for entry in self._unwritten]
         for step in steps:
             self._tell("step", step, phase=Phase.INTENT)
-        deeds = [StepExecution(step, self.entry(step.id, Phase.INTENT), acting.legs(step)) for step in steps]
+        deeds = [StepExecution(step, self.entry(step.id, Phase.INTENT), step_execution.legs(step)) for step in steps]
         # Who acts writes down at once what has come up before and what it is about to do.
         active = {leg[0] for deed in deeds for leg in deed.next}
         self._write_down(but=active)
         self._keep([deed.intent for deed in deeds])
         self.looks.outdate()
         self._pace.acted(self.site.time.monotonic(), at_work=tasks.at_once(steps))
-        missed = acting.run(deeds, self.site, self.lease, before=before, without_lease=without_lease)
+        missed = step_execution.run(deeds, self.site, self.lease, before=before, without_lease=without_lease)
         if before:
             self.silent = (self.silent - active) | missed
         for player, deed in zip(players, deeds, strict=True):
@@ -326,7 +326,7 @@ class Conductor:
         for node, outcome in zip(holders, self.site.on_nodes(write, holders, _SECONDS), strict=True):
             result = outcome.value
             if result is not None and result.exit == Guard.STALE and node.name not in switched_off:
-                raise acting.superseded(node.name, result.text)
+                raise step_execution.superseded(node.name, result.text)
             if result is not None and result.exit == Guard.OK:
                 self.silent.discard(node.name)
             else:
@@ -373,7 +373,7 @@ def _settling(effect: Effect | None, now: float) -> Settling | None:
     """Return how long and for what an effect waits; None where one look is enough."""
     match effect:
         case Settle():
-            return Settling(effect.step, effect.checks, now, effect.step.within, effect.step.hold)
+            return Settling(effect.step, effect.checks, now, effect.step.timeout, effect.step.stable_for)
         case Await():
-            return Settling(effect.step, effect.step.gate, now, effect.step.patience, effect.hold, twice=True)
+            return Settling(effect.step, effect.step.gate, now, effect.step.gate_timeout, effect.hold, twice=True)
     return None
