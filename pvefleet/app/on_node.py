@@ -70,7 +70,7 @@ def of_a_node(environment: Environment, task: FleetTask) -> Environment:
     """Return *environment* with the folder in which a node keeps its state; raise UsageError where we stand on none."""
     if not environment.executable("pvecm"):
         raise UsageError(
-            f"{PROGRAM} runs tasks locally, but this host is not a Proxmox VE node (pvecm was not found)",
+            "cannot run the command locally: this host is not a Proxmox VE node (pvecm was not found)",
             hint=f"to connect to the nodes over SSH: {_WORKSTATION_PROGRAM} {task_path(task)}",
         )
     return with_node_state(environment)
