@@ -187,7 +187,7 @@ def _with_mark(mark: str) -> tuple[str, ...]:
 def _by_lab(file: str) -> tuple[bool, bool, str]:
     """Stories that have a lab of their own come first; those that share one follow each other, to start few."""
     text = (ROOT / file).read_text()
-    return "shared(" in text or "indirect=True" in text, "test_ha import" in text, file
+    return "shared(" in text or "indirect=True" in text, "lab_ha import" in text, file
 
 
 USUAL: tuple[Part, ...] = (

@@ -20,8 +20,8 @@ from pvefleet.app.known_names import KnownNames, known_names, remember
 from pvefleet.app.ssh_program import SshProgram
 from pvefleet.cluster.run import RunListReport, RunRow, RunState
 from pvefleet.fleet.environment import Environment
-from tests.snapshots.test_apply_snapshots import world
 from tests.support.package import ROOT
+from tests.support.scenarios.apply_snapshots import world
 from tests.support.snapshot_stage import staged
 from tests.support.staged_fleet import fleet_on
 

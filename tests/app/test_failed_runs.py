@@ -13,10 +13,10 @@ from pvefleet.cluster.run import RunNoteReport, RunReport, RunState
 from pvefleet.core.errors import ExitCode, Refused
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.ha.manage_guests import SetGuests
-from tests.ha.test_failed_ha_change import guest_fails_to_start
-from tests.ha.test_manage_guests import staged
 from tests.released.changes import CHANGES
 from tests.support.ha_stage import HaCluster, asked
+from tests.support.scenarios.ha_failed_ha_change import guest_fails_to_start
+from tests.support.scenarios.ha_manage_guests import staged
 from tests.support.stage import Stage
 from tests.support.staged_fleet import fleet_on
 

@@ -11,7 +11,7 @@ import pytest
 from pvefleet.app.change import ChangeOptions, change
 from pvefleet.cluster.run import RunReport
 from pvefleet.core.errors import ExitCode
-from tests.snapshots.test_apply_snapshots import APPLY, DONE, OLD, left, world
+from tests.support.scenarios.apply_snapshots import APPLY, DONE, OLD, left, world
 from tests.support.snapshot_stage import SnapshotStage, staged
 from tests.support.stage import Killed
 from tests.support.staged_fleet import fleet_on

@@ -18,25 +18,11 @@ from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.core.node import CommandResult
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.local import LocalNode
 from pvefleet.fleet.places import project_root
 from tests.support.disk import SECRET, fill
+from tests.support.scenarios.backup_command import Disk
 
 PASSPHRASE = "correct horse"
-
-
-class Disk(LocalNode):
-    """This machine, with a folder in the place of the root directory."""
-
-    def __init__(self, name: str, root: Path) -> None:
-        super().__init__(name)
-        self.root = root
-
-    def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
-        """Run it on that folder."""
-        words = tuple(word.replace("/var/lib/pvefleet", f"{self.root}/var/lib/pvefleet") for word in argv)
-        program = stdin.replace(b'Path("/")', f'Path("{self.root}")'.encode())
-        return super().run(words, timeout=timeout, stdin=program)
 
 
 def contents(archive: bytes) -> bytes:

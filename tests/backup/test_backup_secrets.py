@@ -12,9 +12,9 @@ from pvefleet.backup.command import backup
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
-from tests.backup.test_backup_command import Disk
 from tests.support.disk import fill
 from tests.support.presented import present
+from tests.support.scenarios.backup_command import Disk
 
 
 def test_a_plain_backup_names_its_secret_settings_without_their_values(tmp_path: Path) -> None:

@@ -3,83 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from parsers import corosync_conf
 from pvefleet.cluster.run import RunReport, RunState
-from pvefleet.corosync.change_links import AddLink, ChangeLink, RemoveLink
+from pvefleet.corosync.change_links import AddLink
 from pvefleet.corosync.link_edit import link_addresses, link_numbers
-from pvefleet.corosync.link_findings import AddressAnswers
 from pvefleet.engine import planning, runs
 from tests.support import branches
 from tests.support.conf_stage import ConfStage
+from tests.support.scenarios.corosync_change_links import CHANGES, NEW, Change, asked, staged
 from tests.support.stage import Process
 from tests.support.takeover import take_up
-from tests.support.world import World
 
 RUN = "20261121-032104-0001"
-NAMES = ("pve01", "pve02", "pve03")
-BESIDE = {name: f"10.78.0.{number}" for number, name in enumerate(NAMES, 1)}
-NEW = {name: f"10.79.0.{number}" for number, name in enumerate(NAMES, 1)}
-
-
-def nothing(_stage: object, _name: str, _argv: list[str]) -> None:
-    """Native commands do nothing here beyond what the files show."""
-
-
-def asked() -> AddressAnswers:
-    """What nodes say that have every address a test may want, and reach each other on all of them."""
-    configured = {name: tuple(f"10.{net}.0.{number}" for net in (77, 78, 79)) for number, name in enumerate(NAMES, 1)}
-    answered = tuple((name, address) for name in NAMES for one in NAMES if one != name for address in configured[one])
-    return AddressAnswers(configured, answered, dict.fromkeys(NAMES, "3.1.9"))
-
-
-@dataclass(frozen=True)
-class Change:
-    """A change, the cluster it is made to, and what is there afterwards.
-
-    Attributes:
-        procedure: what is done.
-        links: how many there are before.
-        after: link to the third number of its addresses, where it is through.
-        version: the configuration's then; between two reloads one number is left for taking back the first.
-    """
-
-    procedure: Any
-    links: int
-    after: dict[int, str]
-    version: int
-
-    @property
-    def before(self) -> dict[int, str]:
-        return {link: f"10.{77 + link}.0" for link in range(self.links)}
-
-
-CHANGES = {
-    "add": Change(AddLink(link=1, asked=asked(), addresses=NEW), 1, {0: "10.77.0", 1: "10.79.0"}, 4),
-    "remove": Change(RemoveLink(link=1, asked=asked()), 2, {0: "10.77.0"}, 4),
-    "change": Change(ChangeLink(link=1, asked=asked(), addresses=NEW), 2, {0: "10.77.0", 1: "10.79.0"}, 6),
-    "change the only one": Change(
-        ChangeLink(link=0, asked=asked(), addresses=NEW, over=1, over_addresses=BESIDE),
-        1,
-        {0: "10.79.0", 1: "10.78.0"},
-        8,
-    ),
-}
 
 
 @pytest.fixture(params=CHANGES)
 def change(request: pytest.FixtureRequest) -> Change:
     return CHANGES[request.param]
-
-
-def staged(folder: Path, change: Change) -> ConfStage:
-    return ConfStage(folder, World(3, links=change.links), nothing)
 
 
 def planned(process: Process, change: Change) -> planning.Planned:

@@ -8,8 +8,8 @@ from pathlib import Path
 from parsers.corosync_conf import CorosyncConf
 from pvefleet.cluster.run import RunState
 from pvefleet.corosync.set_totem import SetTotem
-from tests.corosync.test_set_totem import nothing, start, versions
 from tests.support.conf_stage import ConfStage
+from tests.support.scenarios.corosync_set_totem import nothing, start, versions
 from tests.support.world import World
 
 SET_WINDOW = SetTotem(("window_size=60",))

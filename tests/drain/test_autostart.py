@@ -10,10 +10,10 @@ from pvefleet.cluster.run import RunState
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.engine import runs
 from pvefleet.ha.disarm import ArmHa
-from tests.drain.test_drain import plan, run, running
-from tests.drain.test_guests_verified import failures
-from tests.drain.test_shutdown_cluster import HOME, SHUTDOWN, back
 from tests.support.drain_stage import CONF
+from tests.support.scenarios.drain import plan, run, running
+from tests.support.scenarios.drain_guests_verified import failures
+from tests.support.scenarios.drain_shutdown_cluster import HOME, SHUTDOWN, back
 from tests.support.site_stage import SiteStage, site, site_back
 from tests.support.takeover import take_up
 

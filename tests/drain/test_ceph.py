@@ -16,10 +16,10 @@ from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.drain.shutdown_node import Shutdown
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
-from tests.drain.test_drain import plan, run
-from tests.engine.test_gates import planned, without
 from tests.support import branches
 from tests.support.drain_stage import DrainStage, ceph_cluster, does, with_ceph
+from tests.support.scenarios.drain import plan, run
+from tests.support.scenarios.engine_gates import planned, without
 from tests.support.stage import Process
 from tests.support.takeover import take_up
 

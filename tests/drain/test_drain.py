@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.cluster.run import RunState
 from pvefleet.drain.checks import takes_guests
 from pvefleet.drain.command import undrained
 from pvefleet.drain.drain_node import Drain
 from pvefleet.drain.undrain_node import Undrain
 from pvefleet.engine import copies, planning, runs
-from pvefleet.engine.acceptance import Accept
 from tests.support import branches
 from tests.support.drain_stage import CONF, DrainStage, cluster
+from tests.support.scenarios.drain import big, plan, run, running
 from tests.support.stage import Killed, Process
 from tests.support.takeover import take_up
 
@@ -25,25 +24,6 @@ HOME = {100: "pve02", 101: "pve02", 102: "pve02", 103: "pve02", 110: "pve01"}
 @pytest.fixture
 def stage(tmp_path: Path) -> DrainStage:
     return cluster(tmp_path / "stage")
-
-
-def plan(stage: DrainStage, procedure: Any, *accepts: Accept) -> PlanReport:
-    return planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), accepts).report
-
-
-def run(stage: DrainStage, procedure: Any, number: int = 1) -> RunReport:
-    process = stage.process(f"run{number}")
-    planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
-    assert planned.report.refusals == (), planned.report
-    return runs.start(planned, process.site(), f"20261121-032104-000{number}")
-
-
-def running(stage: DrainStage) -> dict[int, str]:
-    """Where each guest runs."""
-    found = {}
-    for node in stage.world.nodes.values():
-        found |= {vmid: node.name for vmid, status in (node.vms | node.containers).items() if status == "running"}
-    return dict(sorted(found.items()))
 
 
 def test_the_plan_has_a_verdict_for_each_guest(stage: DrainStage) -> None:
@@ -164,10 +144,6 @@ def test_what_ha_will_need_is_left_free(stage: DrainStage) -> None:
 
     stage.cluster.vm(107, "pve02", big(15), status="running")
     assert plan(stage, Drain("pve02")).refusals == ("DRN-E-0001:pve02",)
-
-
-def big(gib: int) -> str:
-    return f"memory: {gib * 1024}\n"
 
 
 def test_where_ha_would_fill_a_small_node_it_is_said_what_would_help(stage: DrainStage) -> None:

@@ -12,10 +12,10 @@ from pvefleet.drain.drain_node import Drain
 from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.drain.shutdown_node import Shutdown
 from pvefleet.engine import runs
-from tests.corosync.test_set_totem import another_ring
-from tests.engine.test_gates import planned, without
 from tests.support.drain_stage import CONF, DrainStage, cluster
 from tests.support.gates import name_of
+from tests.support.scenarios.corosync_set_totem import another_ring
+from tests.support.scenarios.engine_gates import planned, without
 
 RUN = "20261121-032104-0001"
 

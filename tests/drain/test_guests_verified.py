@@ -7,19 +7,16 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.run import RunState
 from pvefleet.drain.drain_node import Drain
 from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.drain.shutdown_node import Shutdown
-from tests.drain.test_drain import big, plan, run, running
-from tests.drain.test_reboot import boots
 from tests.support.drain_stage import DrainStage, DrainWorld, cluster, does, with_storages
+from tests.support.scenarios.drain import big, plan, run, running
+from tests.support.scenarios.drain_guests_verified import failures
+from tests.support.scenarios.drain_reboot import boots
 
 GIB = 2**30
-
-
-def failures(report: RunReport) -> str:
-    return " ".join(step.why for step in report.steps if step.phase in ("stuck", "refused"))
 
 
 def with_ha_container(folder: Path) -> DrainStage:

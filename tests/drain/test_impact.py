@@ -14,9 +14,9 @@ from pvefleet.drain.shutdown_node import Shutdown
 from pvefleet.engine import copies
 from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
 from pvefleet.migration.migrate import Failback, Migrate
-from tests.drain.test_drain import plan, run
 from tests.support.drain_stage import CONF, DrainStage, cluster
 from tests.support.fixes import objection
+from tests.support.scenarios.drain import plan, run
 
 DEVICE = "hostpci0: 0000:01:00.0\n"
 ISO = "ide2: local:iso/a.iso,media=cdrom\n"

@@ -13,8 +13,8 @@ from pvefleet.cluster.run import RunState
 from pvefleet.drain import going_down
 from pvefleet.engine.guard import BASE
 from pvefleet.engine.scheduler import Scheduler
-from tests.drain.test_drain import run
-from tests.drain.test_shutdown_cluster import SHUTDOWN
+from tests.support.scenarios.drain import run
+from tests.support.scenarios.drain_shutdown_cluster import SHUTDOWN
 from tests.support.site_stage import site
 
 KILL = "kill --signal=KILL pve-ha-lrm"

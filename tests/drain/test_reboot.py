@@ -15,27 +15,22 @@ from pvefleet.drain.shutdown_node import Shutdown
 from pvefleet.drain.undrain_node import Undrain
 from pvefleet.engine import copies, planning, runs
 from pvefleet.engine.acceptance import Accept
-from tests.drain.test_drain import plan, run, running
 from tests.support import branches
 from tests.support.device import Device
 from tests.support.drain_stage import DrainStage, DrainWorld, cluster, does, inhabited
 from tests.support.ha_world import HaState
 from tests.support.replication_stage import copied
+from tests.support.scenarios.drain import plan, run, running
+from tests.support.scenarios.drain_reboot import HOME, boots
 from tests.support.stage import Process
 from tests.support.takeover import take_up
 
 ALL = ("pve01", "pve02", "pve03")
-HOME = {100: "pve02", 102: "pve02", 103: "pve02", 110: "pve01"}
 
 
 @pytest.fixture
 def stage(tmp_path: Path) -> DrainStage:
     return cluster(tmp_path / "stage")
-
-
-def boots(stage: DrainStage) -> dict[str, int]:
-    assert isinstance(stage.world, DrainWorld)
-    return stage.world.boots
 
 
 def test_every_node_is_booted_once_and_every_guest_is_home_again(stage: DrainStage) -> None:

@@ -9,21 +9,18 @@ import pytest
 from lab.pve.ceph import Ceph
 from pvefleet.cluster.run import RunState
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
-from pvefleet.drain.site_command import last_shutdown, started
+from pvefleet.drain.site_command import last_shutdown
 from pvefleet.drain.start_cluster import StartCluster
 from pvefleet.engine import copies, planning, runs
 from pvefleet.engine.acceptance import Accept
-from tests.drain.test_drain import plan, run, running
 from tests.support import branches
 from tests.support.drain_stage import DrainWorld
 from tests.support.old_site import old_site
+from tests.support.scenarios.drain import plan, run, running
+from tests.support.scenarios.drain_shutdown_cluster import HOME, NODES, SHUTDOWN, back
 from tests.support.site_stage import SiteStage, site
 from tests.support.stage import Process
 from tests.support.takeover import take_up
-
-NODES = ("pve01", "pve02", "pve03")
-SHUTDOWN = ShutdownCluster(nodes=NODES)
-HOME = {100: "pve02", 102: "pve02", 103: "pve02", 104: "pve03", 110: "pve01"}
 
 
 @pytest.fixture
@@ -35,11 +32,6 @@ def asked(stage: SiteStage, *programs: str) -> list[str]:
     """What was asked of these programs, shortened."""
     lines = [(node, line.split()) for node, line in stage.asked]
     return [f"{node} {' '.join(words[:3])}" for node, words in lines if words[0] in programs]
-
-
-def back(stage: SiteStage, key: str = "a") -> StartCluster:
-    """What another machine starts, which has not seen the shutdown."""
-    return started(last_shutdown(copies.look(stage.process("later").site()).runs), key)
 
 
 def test_it_all_goes_off_in_order(stage: SiteStage) -> None:

@@ -16,9 +16,9 @@ from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.engine import copies
 from pvefleet.engine.journal import state
 from pvefleet.fleet.fleet import Fleet
-from tests.drain.test_drain import running
-from tests.drain.test_shutdown_cluster import HOME
 from tests.support.ha_world import HaState
+from tests.support.scenarios.drain import running
+from tests.support.scenarios.drain_shutdown_cluster import HOME
 from tests.support.site_stage import SiteStage, site
 from tests.support.stage import Killed
 from tests.support.staged_fleet import fleet_on

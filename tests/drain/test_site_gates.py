@@ -11,8 +11,8 @@ import pytest
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.drain.start_cluster import StartCluster
 from pvefleet.engine import runs
-from tests.engine.test_gates import planned, without
 from tests.support.gates import name_of
+from tests.support.scenarios.engine_gates import planned, without
 from tests.support.site_stage import SiteStage, site, site_back
 
 RUN = "20261121-032104-0001"

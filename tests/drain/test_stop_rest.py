@@ -14,9 +14,9 @@ from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.drain.shutdown_node import Shutdown
 from pvefleet.engine import copies, planning, runs
 from pvefleet.engine.shown import report_of
-from tests.drain.test_drain import run, running
 from tests.support import branches
 from tests.support.drain_stage import CONF, DrainStage, DrainWorld, cluster, does, with_storages
+from tests.support.scenarios.drain import run, running
 from tests.support.stage import Killed, Process
 from tests.support.takeover import take_up
 

@@ -12,9 +12,9 @@ from pvefleet.drain.command import undrained
 from pvefleet.drain.drain_node import Drain
 from pvefleet.drain.undrain_node import Undrain
 from pvefleet.engine import copies
-from tests.drain.test_drain import plan, run, running
-from tests.drain.test_guests_verified import failures
 from tests.support.drain_stage import DrainStage, cluster
+from tests.support.scenarios.drain import plan, run, running
+from tests.support.scenarios.drain_guests_verified import failures
 
 HOME = {100: "pve02", 102: "pve02", 103: "pve02", 110: "pve01"}
 

@@ -11,11 +11,11 @@ import pytest
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.drain.reboot_nodes import Reboot, UpdateAndReboot
 from pvefleet.engine import planning, runs
-from tests.drain.test_drain import plan, run, running
-from tests.drain.test_reboot import HOME, boots
-from tests.engine.test_gates import planned, without
 from tests.support import branches
 from tests.support.gates import name_of
+from tests.support.scenarios.drain import plan, run, running
+from tests.support.scenarios.drain_reboot import HOME, boots
+from tests.support.scenarios.engine_gates import planned, without
 from tests.support.stage import Process
 from tests.support.takeover import take_up
 from tests.support.update_stage import MINOR, UpdateStage, cluster

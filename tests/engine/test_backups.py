@@ -18,16 +18,16 @@ from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.engine import backups as before_runs
 from pvefleet.engine import copies, planning, runs
 from pvefleet.engine.backup_on_node import KEPT, keep
-from tests.corosync import test_refresh_node as refreshing
-from tests.evidence import test_expected_votes as expecting
-from tests.failover import test_failover as failing_over
-from tests.joining import test_create as creating
-from tests.joining import test_remove_node as removing
-from tests.joining import test_reset_node as resetting
 from tests.support import join_stage, joining
 from tests.support.conf_stage import ConfStage
 from tests.support.disk import AUTHORITY, SECRET, STORAGE, fill
 from tests.support.queued import python3
+from tests.support.scenarios import corosync_refresh_node as refreshing
+from tests.support.scenarios import evidence_expected_votes as expecting
+from tests.support.scenarios import failover as failing_over
+from tests.support.scenarios import joining_create as creating
+from tests.support.scenarios import joining_remove_node as removing
+from tests.support.scenarios import joining_reset_node as resetting
 from tests.support.stage import Process, Stage
 from tests.support.world import World
 

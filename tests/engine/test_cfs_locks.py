@@ -11,10 +11,10 @@ from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.engine import planning, runs
 from pvefleet.ha.manage_guests import RemoveGuests, SetGuests
-from tests.corosync import test_set_totem
-from tests.ha.test_manage_guests import staged
 from tests.released.changes import CHANGES
 from tests.support.ha_stage import HaCluster, asked
+from tests.support.scenarios import corosync_set_totem
+from tests.support.scenarios.ha_manage_guests import staged
 from tests.support.stage import Stage
 
 SET_RESTARTS = SetGuests("102", options=(("max_restart", "3"),))
@@ -51,7 +51,7 @@ def test_pvesr_runs_after_the_stale_lock_has_expired(tmp_path: Path) -> None:
 
 
 def test_corosync_conf_is_edited_after_the_stale_lock_has_expired(tmp_path: Path) -> None:
-    stage = test_set_totem.staged(tmp_path)
+    stage = corosync_set_totem.staged(tmp_path)
     stage.leave_stale_lock("file-corosync_conf")
 
     report, messages = run(stage, SetTotem(("token=5000",)))

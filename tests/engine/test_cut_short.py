@@ -21,15 +21,15 @@ from pvefleet.snapshots.delete_snapshots import PruneSnapshots
 from pvefleet.snapshots.retention import Keep
 from pvefleet.snapshots.rollback_guest import RollbackGuest
 from pvefleet.snapshots.unlock_guest import UnlockGuest
-from tests.corosync import test_refresh_node as refreshing
-from tests.corosync import test_set_totem as setting
-from tests.corosync import test_test_link as testing
-from tests.drain import test_move_guest as moving
-from tests.evidence import test_expected_votes as expecting
-from tests.snapshots import test_delete_snapshots as deleting
-from tests.snapshots import test_rollback_guest as returning
 from tests.support.conf_stage import ConfStage
 from tests.support.cut_short import cut_short
+from tests.support.scenarios import corosync_refresh_node as refreshing
+from tests.support.scenarios import corosync_set_totem as setting
+from tests.support.scenarios import corosync_test_link as testing
+from tests.support.scenarios import delete_snapshots as deleting
+from tests.support.scenarios import drain_move_guest as moving
+from tests.support.scenarios import evidence_expected_votes as expecting
+from tests.support.scenarios import snapshots_rollback_guest as returning
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
 from tests.support.stage import Process, Stage
 from tests.support.swept import SWEPT, moments

@@ -5,8 +5,6 @@ The world is well until just before the step. Steps whose own tests do this are 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, fields, replace
 from pathlib import Path
 from typing import Any
 
@@ -14,41 +12,18 @@ import pytest
 
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.corosync.test_link import TestLink as LinkTest
-from pvefleet.engine import planning, runs
-from pvefleet.engine.procedure import Lane, Step
+from pvefleet.engine import runs
 from pvefleet.expected_votes.procedure import RestoreExpected
-from tests.corosync import test_change_links as linking
-from tests.corosync import test_set_totem as setting
-from tests.corosync import test_test_link as testing
-from tests.evidence import test_expected_votes as expecting
-from tests.ha import test_disarmed_ha as disarming
 from tests.support.gates import name_of
-from tests.support.stage import Killed, Process, Stage
+from tests.support.scenarios import corosync_change_links as linking
+from tests.support.scenarios import corosync_set_totem as setting
+from tests.support.scenarios import corosync_test_link as testing
+from tests.support.scenarios import disarmed_ha as disarming
+from tests.support.scenarios import evidence_expected_votes as expecting
+from tests.support.scenarios.engine_gates import Break, Place, begun, planned, without
+from tests.support.stage import Killed, Stage
 from tests.support.takeover import take_up
 from tests.support.world import World
-
-RUN = "20261121-032104-0001"
-
-Break = Callable[[Any], object]
-
-
-@dataclass(frozen=True)
-class Place:
-    """A step among others.
-
-    Attributes:
-        procedure: whose.
-        staged: makes the cluster.
-        before: how the id of the step before it begins; empty where it is the first.
-        step: how its own does.
-        covered: gates that no world breaks alone: another one sees the same, which is why.
-    """
-
-    procedure: Any
-    staged: Callable[[Path], Stage]
-    before: str
-    step: str
-    covered: Sequence[str] = ()
 
 
 def pushed(world: World, source: str, answer: tuple[int, str, str], *names: str) -> None:
@@ -194,49 +169,6 @@ PLACES: dict[str, tuple[Place, dict[str, Break]]] = {
         {"all_back": left_out, "one_config": other_version, "links_whole": link_down},
     ),
 }
-
-
-def without(procedure: Any, step: str, gate: str) -> Any:
-    """Return the procedure with one gate of one step, or of what takes a step back, left out."""
-    kind = type(procedure)
-
-    def careless(one: Step) -> Step:
-        if one.undo is not None:
-            one = replace(one, undo=careless(one.undo))
-        kept = tuple(check for check in one.gate if name_of(check) != gate)
-        return replace(one, gate=kept) if one.id.startswith(step) else one
-
-    def lanes(self: Any, premise: Any) -> Iterator[Lane]:
-        for lane in kind.lanes(self, premise):
-            yield Lane(tuple(careless(one) for one in lane.steps))
-
-    values = {field.name: getattr(procedure, field.name) for field in fields(procedure)}
-    return type("Careless", (kind,), {"lanes": lanes})(**values)
-
-
-def planned(process: Process, procedure: Any) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), ())
-
-
-def begun(stage: Stage, place: Place, gate: str, how: Break) -> bool:
-    """Let the world break right before the step, and return whether it was begun."""
-    process = stage.process("one")
-    plan = planned(process, without(place.procedure, place.step, gate))
-    broken: list[int] = []
-
-    def spoil(moment: int) -> None:
-        journalled = bool(list(stage.root.glob("nodes/*/pvefleet/runs/*/journal")))
-        reached = any(event.step.startswith(place.before) and event.phase == "done" for event in process.events)
-        if not broken and (reached if place.before else journalled):
-            broken.append(moment)
-            how(stage)
-            if isinstance(stage, setting.ConfStage):
-                stage.mirror()
-
-    process.at_moment = spoil
-    runs.start(plan, process.site(), RUN)
-    assert broken
-    return any(event.step.startswith(place.step) and event.phase == "intent" for event in process.events)
 
 
 @pytest.mark.parametrize("name", PLACES)

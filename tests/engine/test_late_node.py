@@ -10,7 +10,7 @@ from pvefleet.core.errors import UnreachableReason
 from pvefleet.engine import copies, runs
 from pvefleet.engine.step_execution import superseded
 from pvefleet.snapshots.create_snapshots import CreateSnapshots
-from tests.snapshots.test_create_snapshots import RUN, planned, world
+from tests.support.scenarios.create_snapshots import RUN, planned, world
 from tests.support.snapshot_stage import staged
 from tests.support.stage import Killed, Process, Stage
 from tests.support.takeover import take_up

@@ -6,7 +6,6 @@ import os
 import shutil
 import signal
 import subprocess
-import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -20,6 +19,7 @@ from pvefleet.engine.procedure import REFUSED, Command, Queued
 from pvefleet.facts import detached as facts
 from pvefleet.facts.detached import FOLDER, DetachedTask
 from pvefleet.facts.sources import Answer, Answers
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.clocked
 
@@ -79,14 +79,6 @@ def queued(task: str, *argv: str, seconds: float = 60, most: int = 1, **options:
     return Command("pve04", argv, 20.0, queued=Queued(task, seconds, most, **options))  # type: ignore[arg-type]
 
 
-def until(holds: Callable[[], bool]) -> None:
-    """Wait until that is so, ten seconds at most."""
-    end = time.monotonic() + 10
-    while not holds():
-        assert time.monotonic() < end
-        time.sleep(0.02)
-
-
 def test_it_knows_the_same_folder_and_the_same_word_for_refusing() -> None:
     assert (tasks_on_node.FOLDER, tasks_on_node.REFUSED) == (FOLDER, REFUSED)
 
@@ -94,21 +86,21 @@ def test_it_knows_the_same_folder_and_the_same_word_for_refusing() -> None:
 def test_one_that_ends_well_leaves_nothing(machine: Machine) -> None:
     assert machine.start("true") == "exit 0\n"
     assert machine.results == ["result 0"]
-    until(lambda: machine.tasks() == ())
+    wait_until(lambda: machine.tasks() == ())
 
 
 def test_one_whose_end_is_to_be_seen_stays(machine: Machine) -> None:
     machine.start("sh", "-c", "echo done", stays=True)
 
-    until(lambda: [(task.exit, task.said) for task in machine.tasks()] == [(0, "done")])
+    wait_until(lambda: [(task.exit, task.said) for task in machine.tasks()] == [(0, "done")])
 
 
 def test_one_that_fails_is_judged_by_its_exit_status_and_its_last_words(machine: Machine) -> None:
     machine.start("sh", "-c", "echo first; echo 'VM is locked (backup)' >&2; exit 255")
 
-    until(lambda: machine.failures() == ["VM is locked (backup) (exit status 255)"])
+    wait_until(lambda: machine.failures() == ["VM is locked (backup) (exit status 255)"])
     assert machine.start("true") == "exit 0\n"
-    until(lambda: machine.tasks() == ())
+    wait_until(lambda: machine.tasks() == ())
 
 
 def test_a_migration_that_fails_is_told_by_its_own_error(machine: Machine) -> None:
@@ -117,7 +109,7 @@ def test_a_migration_that_fails_is_told_by_its_own_error(machine: Machine) -> No
     machine.start("sh", "-c", f"cat {log}; echo 'migration problems'; exit 255")
 
     why = "online migrate failure - drive-scsi0: throttle node without file child node name! (exit status 255)"
-    until(lambda: machine.failures() == [why])
+    wait_until(lambda: machine.failures() == [why])
 
 
 def test_what_mends_decides_how_it_has_ended_and_knows_how_it_did(machine: Machine) -> None:
@@ -125,7 +117,7 @@ def test_what_mends_decides_how_it_has_ended_and_knows_how_it_did(machine: Machi
     for task, exits in (("fails", 3), ("comes-right", 1), ("well", 0)):
         machine.start("sh", "-c", f"exit {exits}", task=task, mend=mend)
 
-    until(
+    wait_until(
         lambda: [(task.name, task.failure) for task in machine.tasks()] == [("fails", "better after 3 (exit status 2)")]
     )
 
@@ -133,7 +125,7 @@ def test_what_mends_decides_how_it_has_ended_and_knows_how_it_did(machine: Machi
 def test_a_program_that_is_not_there_fails_with_these_words(machine: Machine) -> None:
     machine.start("no-such-program")
 
-    until(lambda: machine.failures() == ["no-such-program: No such file or directory (exit status 127)"])
+    wait_until(lambda: machine.failures() == ["no-such-program: No such file or directory (exit status 127)"])
 
 
 def test_it_finds_the_signals_and_the_time_zone_of_a_service_and_no_open_files(machine: Machine) -> None:
@@ -142,7 +134,7 @@ def test_it_finds_the_signals_and_the_time_zone_of_a_service_and_no_open_files(m
     machine.start("bash", "-c", f"trap - PIPE; {tell.replace('exit 7', 'exit $((PIPESTATUS[0] - 134))')}")
 
     # ls itself opens the folder that it lists.
-    until(lambda: machine.failures() == ["none C.UTF-8 /root 0022 4 (exit status 7)"])
+    wait_until(lambda: machine.failures() == ["none C.UTF-8 /root 0022 4 (exit status 7)"])
 
 
 def test_a_second_start_is_refused_while_the_first_runs(machine: Machine) -> None:
@@ -154,7 +146,7 @@ def test_a_second_start_is_refused_while_the_first_runs(machine: Machine) -> Non
     assert machine.results == []
 
     gate.touch()
-    until(lambda: machine.tasks() == ())
+    wait_until(lambda: machine.tasks() == ())
 
 
 def test_a_step_of_which_one_task_still_runs_begins_none_and_keeps_no_other(machine: Machine) -> None:
@@ -166,7 +158,7 @@ def test_a_step_of_which_one_task_still_runs_begins_none_and_keeps_no_other(mach
     assert [refused for _, refused in told.values()] == [True, False]
     assert machine.results == ["result 1"]
     gate.touch()
-    until(lambda: machine.tasks() == ())
+    wait_until(lambda: machine.tasks() == ())
 
 
 def test_one_that_takes_too_long_is_stopped_with_all_that_it_has_begun(machine: Machine) -> None:
@@ -175,10 +167,10 @@ def test_one_that_takes_too_long_is_stopped_with_all_that_it_has_begun(machine: 
     long = queued("long", "sh", "-c", f"sh -c 'echo $$ >{machine.root}/pid; sleep 60'; true", seconds=0.6, most=2)
     machine.begin([beside], [long])
 
-    until(lambda: machine.failures() == ["", "no output (exit status 124)"])
+    wait_until(lambda: machine.failures() == ["", "no output (exit status 124)"])
     gate.touch()
     begun = Path(f"/proc/{(machine.root / 'pid').read_text().strip()}/stat")
-    until(lambda: not begun.exists() or begun.read_text().rpartition(") ")[2].startswith("Z"))
+    wait_until(lambda: not begun.exists() or begun.read_text().rpartition(") ")[2].startswith("Z"))
 
 
 def test_those_beyond_the_limit_wait_for_their_turn(machine: Machine) -> None:
@@ -189,9 +181,9 @@ def test_those_beyond_the_limit_wait_for_their_turn(machine: Machine) -> None:
     def words() -> list[str]:
         return sorted(task.said for task in machine.tasks() if task.runs)
 
-    until(lambda: words() == ["", "works", "works"])
+    wait_until(lambda: words() == ["", "works", "works"])
     gate.touch()
-    until(lambda: machine.tasks() == ())
+    wait_until(lambda: machine.tasks() == ())
 
 
 def test_hundreds_go_through_two_turns_and_never_three_at_once(machine: Machine) -> None:
@@ -199,7 +191,7 @@ def test_hundreds_go_through_two_turns_and_never_three_at_once(machine: Machine)
     for half in ("a", "b"):
         machine.begin(*([queued(f"{half}-{number}", "sh", "-c", count, most=2)] for number in range(100)))
 
-    until(lambda: not any(path.is_dir() for path in (machine.root / "tasks").iterdir()))
+    wait_until(lambda: not any(path.is_dir() for path in (machine.root / "tasks").iterdir()))
     seen = (machine.root / "seen").read_text().split()
     assert len(seen) == 200
     assert set(seen) <= {"1", "2"}
@@ -215,7 +207,7 @@ def test_who_waits_for_their_end_is_told_at_once_and_however_that_comes(machine:
     machine.start("sleep", "60")
     os.kill(int((machine.root / "tasks" / "take-100" / "stat").read_text().split()[0]), signal.SIGKILL)
     assert machine.run(wait).returncode == 0
-    until(lambda: machine.failures() == [MIDDLE])
+    wait_until(lambda: machine.failures() == [MIDDLE])
 
 
 @pytest.mark.parametrize(
@@ -238,7 +230,7 @@ def test_what_waits_for_its_turn_is_as_if_never_begun_where_its_run_may_not_act_
 
     may_act_no_more(machine.root)
     gate.touch()
-    until(lambda: machine.tasks() == ())
+    wait_until(lambda: machine.tasks() == ())
 
     assert seen.read_text().split() == ["first", "50"]
 
@@ -253,7 +245,7 @@ def test_one_that_is_not_to_be_done_any_more_when_its_turn_comes_is_not_done(mac
     news.write_text("the node is a member again")
     gate.touch()
 
-    until(lambda: [(task.name, task.exit) for task in machine.tasks()] == [("second", REFUSED)])
+    wait_until(lambda: [(task.name, task.exit) for task in machine.tasks()] == [("second", REFUSED)])
     assert machine.tasks()[0].said == "the node is a member again"
 
 
@@ -265,10 +257,10 @@ def test_while_it_cannot_be_known_whether_it_is_still_to_be_done_it_waits(machin
     dark.touch()
     gate.touch()
 
-    until((machine.root / "darker").exists)
+    wait_until((machine.root / "darker").exists)
     assert not done.exists()
     dark.unlink()
-    until(done.exists)
+    wait_until(done.exists)
 
 
 def test_nothing_is_begun_where_it_cannot_be_known_what_it_depends_on(machine: Machine) -> None:
@@ -281,17 +273,17 @@ def test_nothing_is_begun_where_it_cannot_be_known_what_it_depends_on(machine: M
 
 def test_one_whose_process_was_killed_was_stopped_in_the_middle_and_gives_its_turn_back(machine: Machine) -> None:
     machine.start("sleep", "60")
-    until(lambda: [task.runs for task in machine.tasks()] == [True])
+    wait_until(lambda: [task.runs for task in machine.tasks()] == [True])
     machine.start("true", task="take-101")
     process = int((machine.root / "tasks" / "take-100" / "stat").read_text().split()[0])
-    until(lambda: Path(f"/proc/{process}/task/{process}/children").read_text() != "")
+    wait_until(lambda: Path(f"/proc/{process}/task/{process}/children").read_text() != "")
     children = Path(f"/proc/{process}/task/{process}/children").read_text().split()
 
     os.kill(process, signal.SIGKILL)
     for pid in children:
         os.kill(int(pid), signal.SIGTERM)
 
-    until(lambda: machine.failures() == [MIDDLE])
+    wait_until(lambda: machine.failures() == [MIDDLE])
 
 
 def test_the_death_of_the_process_is_seen_at_all_its_tasks_and_keeps_no_others(machine: Machine) -> None:
@@ -299,13 +291,15 @@ def test_the_death_of_the_process_is_seen_at_all_its_tasks_and_keeps_no_others(m
     wait = ("sh", "-c", f"until [ -e {gate} ]; do sleep 0.05; done")
     machine.begin([queued("runs", *wait)], [queued("waits", "true")])
     process = int((machine.root / "tasks" / "waits" / "stat").read_text().split()[0])
-    until(lambda: Path(f"/proc/{process}/task/{process}/children").read_text() != "")
+    wait_until(lambda: Path(f"/proc/{process}/task/{process}/children").read_text() != "")
     machine.start("true", task="of-another")
 
     os.kill(process, signal.SIGKILL)
     gate.touch()
 
-    until(lambda: {task.name: task.failure for task in machine.tasks()} == dict.fromkeys(("runs", "waits"), MIDDLE))
+    wait_until(
+        lambda: {task.name: task.failure for task in machine.tasks()} == dict.fromkeys(("runs", "waits"), MIDDLE)
+    )
 
 
 def test_a_task_whose_folder_is_taken_away_keeps_no_other(machine: Machine) -> None:
@@ -316,8 +310,8 @@ def test_a_task_whose_folder_is_taken_away_keeps_no_other(machine: Machine) -> N
     shutil.rmtree(machine.root / "tasks" / "second")
     gate.touch()
 
-    until(done.exists)
-    until(lambda: machine.tasks() == ())
+    wait_until(done.exists)
+    wait_until(lambda: machine.tasks() == ())
 
 
 def test_what_cannot_be_begun_says_why_and_keeps_no_other(machine: Machine) -> None:
@@ -332,7 +326,7 @@ def test_what_cannot_be_begun_says_why_and_keeps_no_other(machine: Machine) -> N
 def test_how_it_ended_is_known_although_the_next_one_cannot_be_told(machine: Machine) -> None:
     machine.start("sh", "-c", f"rm {machine.root}/tasks/.bell; mkdir {machine.root}/tasks/.bell; echo busy; exit 3")
 
-    until(lambda: [task.exit for task in machine.tasks()] == [3])
+    wait_until(lambda: [task.exit for task in machine.tasks()] == [3])
 
 
 @pytest.mark.parametrize("name", ["stat", "exit"])

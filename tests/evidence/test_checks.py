@@ -9,28 +9,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pvefleet.core.bmc import BmcMachine, Power, PowerReading
-from pvefleet.core.evidence import HERE, Evidence, Fencing, Level, Look, OperatorStatement, Proof, Sign, Vantage, Way
+from pvefleet.core.evidence import HERE, Evidence, Fencing, Level, OperatorStatement, Proof, Sign, Vantage, Way
 from pvefleet.evidence.checks import default_minimum, judge, trusted
+from tests.support.scenarios.evidence_checks import PATHS, WORD, look, silent
 
-PATHS = {
-    HERE: ((Way.TCP, "192.0.2.2:22"),),
-    "pve01": ((Way.TCP, "10.77.0.2:22"), (Way.PING, "10.77.0.2"), (Way.LINK, "link 0"), (Way.MEMBER, "")),
-    "pve03": ((Way.TCP, "10.77.0.2:22"), (Way.PING, "10.77.0.2"), (Way.LINK, "link 0"), (Way.MEMBER, "")),
-}
 ARMED = Fencing("pve01", "active", "active", False, powerless=200.0, reported=210.0)
-WORD = OperatorStatement("pve02 is off", "I pulled both plugs")
 OFF = (PowerReading(100.0, Power.OFF, "PowerState Off"), PowerReading(103.0, Power.OFF, "PowerState Off"))
-
-
-def look(vantage: str, way: Way, place: str, sign: Sign = Sign.SILENT) -> Look:
-    return Look(vantage, way, place, sign, {Sign.SILENT: "no answer", Sign.ALIVE: "answers"}.get(sign, "not tried"))
-
-
-def silent(*names: str, **more: object) -> Evidence:
-    """Evidence of a node that was silent everywhere, looked for from *names*; everybody where none is named."""
-    names = names or tuple(PATHS)
-    looks = tuple(look(name, way, place) for name in names for way, place in PATHS[name])
-    return replace(Evidence("pve02", tuple(Vantage(name, PATHS[name]) for name in names), looks), **more)  # type: ignore[arg-type]
 
 
 def holding(proof: Proof) -> list[str]:

@@ -10,56 +10,20 @@ import pytest
 
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.core.errors import Refused
-from pvefleet.core.evidence import Level, Proof
 from pvefleet.engine import copies, planning, runs
 from pvefleet.engine.procedure import Lane
 from pvefleet.expected_votes.procedure import Expected, Premise, RestoreExpected
-from pvefleet.findings.catalogue import kind_of
 from tests.support.gates import name_of
 from tests.support.kill_points import KillPoints
+from tests.support.scenarios.evidence_expected_votes import RUN, alone, planned, proof, start, votequorum
 from tests.support.stage import Killed, Process, Stage
 from tests.support.takeover import take_up
 from tests.support.world import World
-
-RUN = "20261121-032104-0001"
-
-
-def proof(node: str, *, suffices: bool = True, alive: bool = False) -> Proof:
-    code = "EVD-E-0001" if alive else "EVD-E-0003"
-    findings = () if suffices else (kind_of(code).finding(node, f"{node} is not proven down"),)
-    return Proof(node, alive, Level.E3 if suffices else Level.E0, Level.E3, suffices, (), findings)
-
-
-def votequorum(stage: Stage, name: str, argv: list[str]) -> None:
-    """``corosync-quorumtool -e N`` at once; a reload adds up the nodelist; pmxcfs follows."""
-    if argv[:2] == ["corosync-quorumtool", "-e"]:
-        stage.world.expected = int(argv[2])
-    if argv == ["corosync-cfgtool", "-R"]:
-        stage.world.expected = None
-    stage.world.ring += 4
-
-
-def alone(folder: Path) -> Stage:
-    """One of three is left."""
-    stage = Stage(folder, World(3), votequorum)
-    for name in ("pve02", "pve03"):
-        stage.world.kill(name)
-    stage.proofs = (proof("pve02"), proof("pve03"))
-    return stage
 
 
 @pytest.fixture
 def stage(tmp_path: Path) -> Stage:
     return alone(tmp_path / "stage")
-
-
-def planned(process: Process, votes: int = 1) -> planning.Planned:
-    procedure = Expected(votes, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled")))
-    return planning.plan(procedure, process.site().observe(procedure.reads), ())
-
-
-def start(process: Process) -> RunReport:
-    return runs.start(planned(process), process.site(), RUN)
 
 
 def test_who_is_left_has_quorum_and_the_operator_is_told_what_that_means(stage: Stage) -> None:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import json
 import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 import pytest
@@ -20,6 +19,7 @@ from pvefleet.evidence.liveness_monitor import LivenessMonitor
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from tests.support.vantage import Scripted
+from tests.support.waiting import wait_until
 from tests.support.world import World
 
 pytestmark = pytest.mark.clocked
@@ -100,14 +100,6 @@ def story() -> Iterator[Story]:
     made.end()
 
 
-def eventually(holds: Callable[[], bool]) -> bool:
-    """Does it hold within some seconds? Looks that are under way may still see what was."""
-    end = time.monotonic() + 10
-    while not holds() and time.monotonic() < end:
-        time.sleep(0.01)
-    return holds()
-
-
 def alive(found: Sighting) -> set[str]:
     """Who has seen a sign of life."""
     last = {name for name, one in found.probed.items() for look in one.looks if look.sign is Sign.ALIVE}
@@ -130,7 +122,7 @@ def test_a_sign_of_life_between_two_questions_counts_though_it_is_silent_again(s
     del story.peers["pve03"].answers[PING]
     story.peers["pve03"].looks_again()
 
-    assert eventually(lambda: alive(story.ask(monitor)) == {"pve03"})
+    assert wait_until(lambda: alive(story.ask(monitor)) == {"pve03"})
     assert alive(story.ask(story.monitor("pve02"))) == set(), "who goes on with the run looks anew"
 
 
@@ -156,13 +148,13 @@ def test_a_node_that_is_being_shut_down_may_answer_until_it_was_found_silent(sto
     assert alive(story.ask(monitor)) == {"pve01"}
 
     del peer.answers[PING]
-    assert eventually(lambda: alive(story.ask(monitor)) == set())
+    assert wait_until(lambda: alive(story.ask(monitor)) == set())
 
     peer.answers[PING] = REPLIES
     peer.looks_again()
     del peer.answers[PING]
     peer.looks_again()
-    assert eventually(lambda: alive(story.ask(monitor)) == {"pve01"})
+    assert wait_until(lambda: alive(story.ask(monitor)) == {"pve01"})
 
 
 def test_whose_last_look_has_failed_has_not_found_it_silent(story: Story) -> None:
@@ -171,7 +163,7 @@ def test_whose_last_look_has_failed_has_not_found_it_silent(story: Story) -> Non
 
     story.peers["pve03"].fails = True
 
-    assert eventually(lambda: story.ask(monitor).probed.keys() == {HERE, "pve01"})
+    assert wait_until(lambda: story.ask(monitor).probed.keys() == {HERE, "pve01"})
 
 
 def test_while_something_is_done_they_are_looked_for_though_nobody_asks(

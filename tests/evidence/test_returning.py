@@ -16,18 +16,14 @@ from pvefleet.engine.journal import Entry, read_entries, read_header
 from pvefleet.evidence.returning import READS, last_report, return_findings
 from tests.released.journals import Left
 from tests.support.fixes import objection
-from tests.support.ha_world import HaWorld
-from tests.support.replication_world import HOUR, ReplicationWorld
+from tests.support.replication_world import HOUR
+from tests.support.scenarios.evidence_returning import Cluster
 from tests.support.world import NOW
 
 ENTRY = NodeEntry("pve02", "pve02", "lab", Endpoint("192.0.2.2", 22))
 RELEASED = Path(__file__).parents[1] / "fixtures/released/3c29f6f/runs"
 BEFORE, SINCE = "2026-11-18T03:00:00Z", "2026-11-18T12:00:00Z"
 """Before the last word of pve02, and after it: the world's time is half past eleven."""
-
-
-class Cluster(ReplicationWorld, HaWorld):
-    """Guests, jobs and HA in one cluster."""
 
 
 def well() -> Cluster:

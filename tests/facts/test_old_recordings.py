@@ -21,8 +21,8 @@ from pvefleet.runbooks.command import list_runbooks
 from pvefleet.snapshots.lists_command import list_copies, list_guests, list_orphans, list_snapshots
 from pvefleet.status.check_command import checked
 from pvefleet.status.command import cluster_status
-from tests.status.test_replay import Cluster, printed
 from tests.support.fleets import fleet_of
+from tests.support.scenarios.status_replay import Cluster, printed
 
 REPORTS: dict[str, Callable[[Fleet], Any]] = {
     "cluster.status": cluster_status,

@@ -13,7 +13,7 @@ from pvefleet.facts import cluster, recording
 from pvefleet.facts.section import Section
 from pvefleet.ha.status_command import with_best_practices
 from pvefleet.snapshots.snapshot_config import snapshot_config
-from tests.status.test_replay import REPORTS, Cluster, printed
+from tests.support.scenarios.status_replay import REPORTS, Cluster, printed
 
 VM = """\
 #root login%3A PLANTED

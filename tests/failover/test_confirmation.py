@@ -14,9 +14,9 @@ from pvefleet.engine.planning import Planned
 from pvefleet.failover.checks import Start
 from pvefleet.findings.failover import COPY_AFTER_LOSS
 from pvefleet.fleet.environment import Environment
-from tests.failover.test_failover import FAILOVER, planned, staged
 from tests.support.failover_stage import FailoverStage, does
 from tests.support.failover_world import FailoverWorld
+from tests.support.scenarios.failover import FAILOVER, planned, staged
 
 
 @pytest.fixture

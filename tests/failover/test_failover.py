@@ -8,54 +8,35 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import UnreachableReason
-from pvefleet.engine import copies, planning, runs
+from pvefleet.engine import copies, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.shown import report_of
 from pvefleet.failover.checks import Start, Wish
 from pvefleet.failover.procedure import Failover
 from pvefleet.findings.failover import COPY_AFTER_LOSS, HA_DOES_NOTHING
-from tests.support import branches, takeover
+from tests.support import branches
 from tests.support.failover_stage import FailoverStage, does, proof
 from tests.support.failover_world import FailoverWorld
-from tests.support.stage import Killed, Process
-
-RUN = "20261121-032104-0001"
-FAILOVER = Failover(Wish("pve02"), (("pve02", "its cord is pulled"),))
-
-
-def staged(folder: Path) -> FailoverStage:
-    """100 has lost a run that was cut, 101 has a second copy, 102 has none."""
-    world = FailoverWorld()
-    world.guest(100, {"pve03": 120}, disks=2)
-    world.replicated(100, 0, 10, "pve03")
-    world.guest(101, {"pve03": 60, "pve01": 400}, "onboot: 1\nstartup: order=1\n")
-    world.guest(102, {})
-    return FailoverStage(folder, world, does)
+from tests.support.scenarios.failover import (
+    FAILOVER,
+    HOME,
+    RUN,
+    jobs_off,
+    planned,
+    resumed,
+    said,
+    staged,
+    start,
+    take_up,
+)
+from tests.support.stage import Killed
 
 
 @pytest.fixture
 def stage(tmp_path: Path) -> FailoverStage:
     return staged(tmp_path / "stage")
-
-
-def planned(process: Process, procedure: Failover = FAILOVER, *accepts: Accept) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), accepts)
-
-
-def start(process: Process, procedure: Failover = FAILOVER, *accepts: Accept) -> RunReport:
-    return runs.start(planned(process, procedure, *accepts), process.site(), RUN)
-
-
-def take_up(
-    process: Process, how: Callable[..., RunReport] = runs.resume, *, sweep: str = "resumed"
-) -> RunReport | None:
-    return takeover.take_up(process, Failover, how, sweep=sweep)
-
-
-def jobs_off(stage: FailoverStage) -> set[str]:
-    return {job.split("\n")[0] for job in (stage.cluster.cfg or "").split("local: ") if "\tdisable" in job}
 
 
 @pytest.mark.parametrize("accepted", [False, True])
@@ -198,10 +179,6 @@ def test_a_guest_that_has_run_is_not_given_back_where_a_snapshot_hides_what_it_w
     assert stage.places == {100: "pve03", 101: "pve03", 102: "pve02"}
 
 
-def said(report: RunReport) -> str:
-    return "; ".join(step.why for step in report.steps if step.why)
-
-
 @pytest.mark.parametrize(("seconds", "state"), [(120.0, RunState.DONE), (100_000.0, RunState.STUCK)])
 def test_the_lock_of_the_jobs_is_waited_for_as_long_as_a_dead_node_can_have_it(
     stage: FailoverStage, seconds: float, state: RunState
@@ -326,19 +303,6 @@ def length(folder: Path) -> int:
     calm = staged(folder / "calm").process("one")
     start(calm)
     return calm.moments
-
-
-HOME = dict.fromkeys((100, 101, 102), "pve02")
-
-
-def resumed(stage: FailoverStage, moment: int) -> None:
-    report = take_up(stage.process("two"))
-    if report is None and stage.places == HOME:
-        assert jobs_off(stage) == set(), "it was killed before it had begun"
-        return
-    assert report is None or report.state is RunState.DONE, (moment, report.steps)
-    assert stage.runs == {100: "pve03", 101: "pve03"}, moment
-    assert jobs_off(stage) == {"100-0", "101-0"}, moment
 
 
 def undone(stage: FailoverStage, moment: int) -> None:

@@ -14,10 +14,10 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Lane, Step
 from pvefleet.failover.procedure import Failover, Premise
 from pvefleet.findings.failover import HA_DOES_NOTHING
-from tests.failover.test_failover import FAILOVER, RUN, planned, staged, start
 from tests.support import takeover
 from tests.support.failover_stage import FailoverStage, proof
 from tests.support.gates import name_of
+from tests.support.scenarios.failover import FAILOVER, RUN, planned, staged, start
 from tests.support.stage import Process
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.failover.test_failover import planned, staged
+from tests.support.scenarios.failover import planned, staged
 
 
 def test_a_split_is_mended_and_no_side_is_given_quorum(tmp_path: Path) -> None:

@@ -41,6 +41,7 @@ from tests.support.ha_world import HaWorld
 from tests.support.interfaces import lay_links
 from tests.support.replication_stage import copied
 from tests.support.replication_world import DAY, HOUR, MINUTE, ReplicationWorld
+from tests.support.scenarios.findings_every_finding import OF_CHANGES
 from tests.support.world import NOW, World, WorldNode
 
 AREAS = frozenset(
@@ -50,11 +51,6 @@ AREAS = frozenset(
 )
 """Areas whose findings reports have."""
 
-OF_CHANGES: frozenset[str] = frozenset(
-    {"ACM-W-0001", "GST-I-0014", "HAV-W-0033", "HAV-W-0034", "HAV-W-0035", "HAV-E-0036", "HAV-I-0037", "SIT-I-0006"}
-    | {"HAV-W-0042", "OUT-W-0004", "OUT-E-0005"}
-)
-"""Codes of these areas that a change raises; only those without a case come from nothing else."""
 
 Spoil = Callable[[Any], object]
 

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import paramiko
@@ -86,14 +85,3 @@ def site(tmp_path: Path) -> Iterator[Site]:
     made = Site(tmp_path)
     yield made
     made.close()
-
-
-@pytest.fixture
-def eventually() -> Callable[[Callable[[], bool]], bool]:
-    """Wait until something holds, 5 s at most."""
-
-    def wait(holds: Callable[[], bool]) -> bool:
-        never = threading.Event()
-        return any(holds() or never.wait(0.01) for _ in range(500))
-
-    return wait

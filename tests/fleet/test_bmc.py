@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 import socket
 import ssl
@@ -16,13 +15,11 @@ from pathlib import Path
 
 import pytest
 
-from lab.bmc import BmcService
-from lab.state import BMC_USER
-from pvefleet.core.bmc import Bmc, BmcError, BmcMachine, Power
+from pvefleet.core.bmc import BmcError, BmcMachine, Power
 from pvefleet.core.errors import OutcomeUnknown
 from pvefleet.core.inventory import BmcEntry, Endpoint
-from pvefleet.fleet.bmc import open_bmc
 from pvefleet.fleet.bmc_redfish import RedfishBmc
+from tests.support.scenarios.fleet_bmc import Machine, fingerprint
 from tests.support.tls import write_self_signed
 
 pytestmark = pytest.mark.clocked
@@ -34,35 +31,6 @@ FAKE = Path(__file__).resolve().parents[1] / "support/fake_ipmitool.py"
 def certificate(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A self-signed certificate for 127.0.0.1, with its key."""
     return write_self_signed(tmp_path_factory.mktemp("bmc") / "bmc.pem")
-
-
-def fingerprint(certificate: Path) -> str:
-    text = certificate.read_text()
-    der = ssl.PEM_cert_to_DER_cert(text[text.index("-----BEGIN CERTIFICATE-----") :])
-    return hashlib.sha256(der).hexdigest()
-
-
-class Machine:
-    """One node with a BMC of the lab's."""
-
-    def __init__(self, certificate: Path) -> None:
-        self.power = "on"
-        self.service = BmcService(self._switch, certificate)
-        listener = socket.create_server(("127.0.0.1", 0))
-        self.service.serve("pve02", listener)
-        endpoint = Endpoint("127.0.0.1", listener.getsockname()[1])
-        self.entry = BmcEntry("redfish", endpoint, BMC_USER, fingerprint=fingerprint(certificate))
-
-    def _switch(self, _node: str, action: str) -> str:
-        if action != "status":
-            self.power = action
-        return self.power
-
-    def bmc(self, password: Callable[[], str] | None = None, *, path: str = "", **changes: object) -> Bmc:
-        entry = replace(self.entry, **changes)  # type: ignore[arg-type]
-        return open_bmc(
-            "pve02", entry, password=password or (lambda: self.service.password), clock=time.time, path=path
-        )
 
 
 @pytest.fixture(scope="module")

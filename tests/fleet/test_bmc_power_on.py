@@ -12,7 +12,7 @@ import pytest
 from pvefleet.core.bmc import Bmc, BmcError, Power
 from pvefleet.fleet.bmc import open_bmc
 from pvefleet.fleet.bmc_redfish import RedfishBmc
-from tests.fleet.test_bmc import Machine
+from tests.support.scenarios.fleet_bmc import Machine
 from tests.support.tls import write_self_signed
 
 pytestmark = pytest.mark.clocked

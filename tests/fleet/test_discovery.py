@@ -17,7 +17,7 @@ from pvefleet.fleet.inventory import load
 from pvefleet.fleet.ssh.hostkeys import HostKey
 from tests.fleet.conftest import HOST_KEYS, Site
 from tests.fleet.discovered_cluster import Cluster
-from tests.fleet.test_ssh_reach import closed_port
+from tests.support.scenarios.fleet_ssh_reach import closed_port
 from tests.support.world import World
 
 pytestmark = pytest.mark.clocked

@@ -11,19 +11,7 @@ from pvefleet.core.errors import InventoryError, UsageError
 from pvefleet.core.evidence import Level
 from pvefleet.core.inventory import BmcEntry, Endpoint, Inventory, PasswordSource, Policy, SnapshotPolicy
 from pvefleet.fleet.inventory import load, select
-
-NODE = '[clusters.prod.nodes.pve01]\naddress = "10.0.1.11"\n'
-TWO = NODE + '[clusters.prod.nodes.pve02]\naddress = "10.0.1.12"\n'
-
-
-def written(folder: Path, text: str) -> Path:
-    path = folder / "hosts.toml"
-    path.write_text(text)
-    return path
-
-
-def loaded(folder: Path, text: str) -> Inventory:
-    return load(written(folder, text))
+from tests.support.scenarios.fleet_inventory import NODE, TWO, loaded, written
 
 
 class TestWhatItSays:

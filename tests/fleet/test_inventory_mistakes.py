@@ -9,7 +9,7 @@ import pytest
 
 from pvefleet.core.errors import InventoryError
 from pvefleet.fleet.inventory import load
-from tests.fleet.test_inventory import NODE, TWO, loaded, written
+from tests.support.scenarios.fleet_inventory import NODE, TWO, loaded, written
 
 MISTAKES = {
     "misspelt key": (NODE + 'adress = "x"', "clusters.prod.nodes.pve01.adress: unknown key", "did you mean address?"),

@@ -18,7 +18,7 @@ from pvefleet.execution.ssh_command import open_shell
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from tests.fleet.conftest import Site
-from tests.fleet.test_ssh_reach import closed_port
+from tests.support.scenarios.fleet_ssh_reach import closed_port
 
 pytestmark = pytest.mark.clocked
 

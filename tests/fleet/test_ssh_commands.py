@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import threading
 import time
-from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
@@ -17,6 +16,7 @@ from pvefleet.core.node import CommandResult, Node
 from pvefleet.fleet.ssh.runner import Feeder
 from tests.fleet.conftest import HOST_KEYS, Site
 from tests.fleet.ssh_server import Session, run_here
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.clocked
 
@@ -235,14 +235,12 @@ class TestLostConnections:
         assert sh(node, "echo back").stdout == b"back\n"
         assert server.logins == 2
 
-    def test_a_loss_between_commands_is_told_by_the_next_which_is_not_run(
-        self, site: Site, eventually: Callable[[Callable[[], bool]], bool]
-    ) -> None:
+    def test_a_loss_between_commands_is_told_by_the_next_which_is_not_run(self, site: Site) -> None:
         server = site.server()
         node = site.node(server)
         sh(node, ":")
         server.drop()
-        assert eventually(lambda: node.standing is None)
+        assert wait_until(lambda: node.standing is None)
         error, _ = failure(Unreachable, node, "touch x")
         assert isinstance(error, Unreachable)
         assert error.reason is UnreachableReason.CLOSED

@@ -17,6 +17,7 @@ from pvefleet.fleet.addresses import inner_addresses, outer_addresses
 from pvefleet.fleet.ssh.connect import shown_host_key
 from pvefleet.fleet.ssh.node import SshNode
 from tests.fleet.conftest import HOST_KEYS, Site
+from tests.support.scenarios.fleet_ssh_reach import closed_port
 
 pytestmark = pytest.mark.clocked
 
@@ -25,11 +26,6 @@ SLACK = 2.0
 """Seconds that a busy machine may add; what is asserted with it would otherwise take much longer, or for ever."""
 ROOT = Path(__file__).parents[2]
 LINK = Endpoint("10.77.0.1", 22)
-
-
-def closed_port() -> Endpoint:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return Endpoint("127.0.0.1", listener.getsockname()[1])
 
 
 def reached(node: SshNode) -> float:

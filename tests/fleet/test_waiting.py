@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 import pytest
 
 from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.node import Node, Outcome
 from pvefleet.fleet.waiting import Waiting, Waits
 from tests.support.fleets import fleet_of
+from tests.support.waiting import wait_until
 from tests.support.world import World
 
 pytestmark = pytest.mark.clocked
@@ -21,16 +20,14 @@ def came(node: str) -> Outcome[int]:
     return Outcome(node, 1, None, 0.1)
 
 
-def test_while_a_node_is_busy_it_is_waited_for_and_who_failed_is_not(
-    eventually: Callable[[Callable[[], bool]], bool],
-) -> None:
+def test_while_a_node_is_busy_it_is_waited_for_and_who_failed_is_not() -> None:
     fleet = fleet_of(World(4))
 
     def work(node: Node) -> Waiting:
         if node.name == "pve02":
             raise Unreachable("pve02", "it is off", reason=UnreachableReason.TIMEOUT)
         if node.name == "pve03":
-            eventually(lambda: fleet.waits.now().awaited == ("pve03",))
+            wait_until(lambda: fleet.waits.now().awaited == ("pve03",))
         return fleet.waits.now()
 
     seen = fleet.fan_out(work, nodes=fleet.nodes, seconds=10)[2].value

@@ -20,9 +20,9 @@ from pvefleet.ha.manage_guests import SetGuests
 from pvefleet.ha.manage_rules import AddRule, SetRule
 from pvefleet.ha.recover_guest import RecoverGuest
 from pvefleet.ha.rule_request import RuleWish
-from tests.joining import test_remove_with_guests as remove_with_guests
 from tests.released.changes import CHANGES, Change
 from tests.released.journals import begin
+from tests.support.scenarios import joining_remove_with_guests as remove_with_guests
 from tests.support.stage import Process, Stage
 
 LEAVE_GUESTS_ALONE = {

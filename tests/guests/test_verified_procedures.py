@@ -17,11 +17,11 @@ from pvefleet.ha.recover_guest import RecoverGuest
 from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
 from pvefleet.migration.migrate import Failback, Migrate, Switchover
 from pvefleet.snapshots.rollback_guest import RollbackGuest
-from tests.drain.test_move_guest import staged as managed
-from tests.ha.test_recover import given_up
-from tests.snapshots.test_rollback_guest import world as with_snapshots
 from tests.support import drain_stage, failover_stage, snapshot_stage
 from tests.support.failover_world import FailoverWorld
+from tests.support.scenarios.drain_move_guest import staged as managed
+from tests.support.scenarios.ha_recover import given_up
+from tests.support.scenarios.snapshots_rollback_guest import world as with_snapshots
 from tests.support.stage import Killed, Process, Stage
 from tests.support.takeover import take_up
 from tests.support.task_logs import add_task

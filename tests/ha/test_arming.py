@@ -16,10 +16,10 @@ from pvefleet.engine import planning, runs
 from pvefleet.facts.section import Section
 from pvefleet.ha import disarmed_ha
 from pvefleet.ha.disarm import ArmHa, DisarmHa
-from tests.ha.test_disarmed_ha import ARM, RUN, asked, disarmed, staged
 from tests.support import takeover
 from tests.support.gates import name_of
 from tests.support.ha_world import HaWorld
+from tests.support.scenarios.disarmed_ha import ARM, RUN, asked, disarmed, staged
 from tests.support.stage import Stage
 
 

@@ -8,9 +8,9 @@ import pytest
 
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.ha.checks import ha_report
-from tests.findings.test_every_finding import OF_CHANGES
 from tests.support.ha_reading import codes, usual
 from tests.support.ha_world import HaWorld
+from tests.support.scenarios.findings_every_finding import OF_CHANGES
 
 Break = Callable[[HaWorld], None]
 

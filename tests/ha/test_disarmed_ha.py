@@ -13,52 +13,10 @@ from pvefleet.engine import planning, runs
 from pvefleet.ha.disarm import ArmHa, DisarmHa
 from tests.support import branches, takeover
 from tests.support.ha_world import HaWorld
+from tests.support.scenarios.disarmed_ha import ARM, DISARM, RUN, asked, disarmed, staged
 from tests.support.stage import Process, Stage, restarts
 
-RUN = "20261121-032104-0001"
-DISARM, ARM = "ha-manager crm-command disarm-ha freeze", "ha-manager crm-command arm-ha"
 RESTART = "systemctl restart corosync"
-
-
-def orders(stage: Stage, name: str, argv: list[str]) -> None:
-    """Restarts, and what the HA manager makes of its orders some rounds later."""
-    restarts(stage, name, argv)
-    world = stage.world
-    assert isinstance(world, HaWorld)
-    services = world.ha.manager["service_status"]
-
-    def disarmed() -> None:
-        # Unless it has been armed again in the meantime.
-        if "disarm" in world.ha.manager:
-            world.ha.manager["disarm"] = {"mode": "freeze", "state": "disarmed"}
-            world.armed.clear()
-
-    def active() -> None:
-        services["vm:100"]["state"] = "started"
-        world.armed |= {"pve01", "pve02"}
-
-    if "disarm-ha" in argv:
-        world.ha.manager["disarm"] = {"mode": "freeze", "state": "disarming"}
-        services["vm:100"]["state"] = "freeze"
-        stage.later(18.0, disarmed)
-    elif "arm-ha" in argv:
-        stage.later(6.0, lambda: world.ha.manager.pop("disarm", None))
-        stage.later(26.0, active)
-
-
-def staged(folder: Path) -> Stage:
-    """Three nodes; a guest under HA runs on pve02, the manager is on pve01."""
-    world = HaWorld(3)
-    world.add("vm:100", "pve02")
-    return Stage(folder, world, orders)
-
-
-def disarmed(folder: Path) -> Stage:
-    """The same after somebody has disarmed it."""
-    stage = staged(folder)
-    orders(stage, "pve01", DISARM.split())
-    stage.pass_time(20)
-    return stage
 
 
 def planned(process: Process, *, disarm_ha: bool = True) -> planning.Planned:
@@ -70,10 +28,6 @@ def start(process: Process) -> RunReport:
     plan = planned(process)
     assert plan.report.refusals == ()
     return runs.start(plan, process.site(), RUN)
-
-
-def asked(stage: Stage) -> list[str]:
-    return [line for _, line in stage.asked]
 
 
 def is_armed(stage: Stage) -> bool:

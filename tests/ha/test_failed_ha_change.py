@@ -9,31 +9,9 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.engine import runs
 from pvefleet.ha.manage_guests import SetGuests
 from pvefleet.ha.recover_guest import RecoverGuest
-from tests.ha.test_manage_guests import CONF, planned, run
-from tests.support import ha_stage
-from tests.support.ha_stage import HaCluster
-from tests.support.stage import Stage
+from tests.support.scenarios.ha_failed_ha_change import guest_fails_to_start
+from tests.support.scenarios.ha_manage_guests import planned, run
 from tests.support.task_logs import add_task
-
-
-def guest_fails_to_start(folder: Path) -> Stage:
-    """Return a cluster in which HA puts the stopped VM 100 into state error at the first attempt to start it."""
-    world = HaCluster(3)
-    world.vm(100, "pve01", CONF, status="stopped")
-    world.add("vm:100", "pve01")
-    world.ha_manager("set", "vm:100", "--state", "stopped")
-    services = world.ha.manager["service_status"]
-    services["vm:100"] = {"node": "pve01", "state": "stopped", "uid": "vm:100"}
-    stage = ha_stage.staged(folder, world)
-    usual_effects = stage.effects
-
-    def fail_once(_stage: Stage, _node: str, argv: list[str]) -> None:
-        world.ha_manager(*argv[1:])
-        services["vm:100"]["state"] = "error"
-        stage.effects = usual_effects
-
-    stage.effects = fail_once
-    return stage
 
 
 def test_failed_ha_set_does_not_block_ha_recover(tmp_path: Path) -> None:

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from pvefleet.cluster.run import RunState
 from pvefleet.engine import copies, runs
-from tests.ha.test_manage_groups import change, old_cluster
-from tests.ha.test_manage_rules import RUN, planned
+from tests.support.scenarios.ha_manage_groups import change, old_cluster
+from tests.support.scenarios.ha_manage_rules import RUN, planned
 
 
 def test_a_failed_one_step_group_change_releases_its_lease(tmp_path: Path) -> None:

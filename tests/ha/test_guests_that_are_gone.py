@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.ha.what_if import Supposition, what_if
-from tests.ha.test_what_if import cluster, facts, fates
+from tests.support.scenarios.ha_what_if import cluster, facts, fates
 
 
 @pytest.mark.parametrize("crs", ["basic", "static"])

@@ -9,8 +9,8 @@ import pytest
 
 from pvefleet.core.errors import ExitCode
 from pvefleet.ha.manage_guests import AddGuests, DisableGuests, SetGuests
-from tests.ha.test_manage_guests import CONF, planned, run, staged
 from tests.support.ha_stage import HaCluster
+from tests.support.scenarios.ha_manage_guests import CONF, planned, run, staged
 
 
 @pytest.mark.parametrize(

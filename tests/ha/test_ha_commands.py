@@ -14,12 +14,12 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.failover.procedure import Failover
 from pvefleet.findings.failover import HA_DOES_NOTHING
 from pvefleet.snapshots.rollback_guest import RollbackGuest
-from tests.failover import test_failover as failing
-from tests.snapshots import test_rollback_guest as returning
 from tests.support import branches
 from tests.support.cut_short import cut_short
 from tests.support.failover_stage import FailoverStage
 from tests.support.ha_world import HaWorld, in_error
+from tests.support.scenarios import failover as failing
+from tests.support.scenarios import snapshots_rollback_guest as returning
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
 from tests.support.stage import Process, Stage
 from tests.support.swept import SWEPT, moments

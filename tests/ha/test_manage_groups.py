@@ -12,28 +12,17 @@ from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine import copies, runs
 from pvefleet.ha import rules_command
-from pvefleet.ha.manage_groups import AddGroup, RemoveGroup, SetGroup
-from tests.ha.test_manage_rules import RUN, add, cluster, ha, planned, run
+from pvefleet.ha.manage_groups import AddGroup, RemoveGroup
 from tests.support import branches
 from tests.support.ha_stage import asked
+from tests.support.scenarios.ha_manage_groups import change, old_cluster
+from tests.support.scenarios.ha_manage_rules import RUN, add, cluster, ha, planned, run
 from tests.support.stage import Process, Stage
 from tests.support.takeover import take_up
 
 
 def add_group(group: str, **words: Any) -> AddGroup:
     return rules_command.add_group(group, rules_command.wish(**words))
-
-
-def change(group: str, **words: Any) -> SetGroup:
-    return rules_command.change_group(group, rules_command.wish(**words))
-
-
-def old_cluster(folder: Path) -> Stage:
-    """100 is in the group old; 101 and 102 are in none."""
-    stage = cluster(folder, version="8.4.14")
-    ha(stage).group("old", "pve01")
-    ha(stage).ha.resources = ha(stage).ha.resources.replace("vm: 100\n", "vm: 100\n\tgroup old\n")
-    return stage
 
 
 def members(stage: Stage) -> dict[str, str]:

@@ -7,37 +7,15 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import Refused, UsageError
-from pvefleet.engine import copies, planning, runs
-from pvefleet.engine.acceptance import Accept
+from pvefleet.engine import copies, runs
 from pvefleet.ha.manage_guests import AddGuests, DisableGuests, EnableGuests, RemoveGuests, SetGuests
-from tests.support import branches, ha_stage
+from tests.support import branches
 from tests.support.ha_stage import HaCluster, asked
+from tests.support.scenarios.ha_manage_guests import CONF, RUN, planned, run, staged
 from tests.support.stage import Process, Stage
 from tests.support.takeover import take_up
-
-RUN = "20261121-032104-0001"
-CONF = "name: web\nmemory: 512\n"
-
-
-def staged(folder: Path) -> Stage:
-    """100 runs, 101 is off, 102 runs under HA; the manager is on pve01."""
-    world = HaCluster(3)
-    world.vm(100, "pve01", CONF, status="running")
-    world.vm(101, "pve02", CONF, status="stopped")
-    world.vm(102, "pve03", CONF, status="running")
-    world.add("vm:102", "pve03", failback="0")
-    return ha_stage.staged(folder, world)
-
-
-def planned(process: Process, procedure: Any, *accepts: Accept) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), accepts)
-
-
-def run(stage: Stage, procedure: Any) -> RunReport:
-    process = stage.process("one")
-    return runs.start(planned(process, procedure), process.site(), RUN)
 
 
 def states(stage: Stage) -> dict[int, str]:

@@ -8,58 +8,26 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import Refused, UsageError
-from pvefleet.engine import copies, planning, runs
+from pvefleet.engine import copies, runs
 from pvefleet.ha import rules_command
-from pvefleet.ha.manage_rules import AddRule, RemoveRule, SetRule
-from tests.engine.test_gates import Place, begun
+from pvefleet.ha.manage_rules import RemoveRule, SetRule
 from tests.support import branches
-from tests.support.ha_stage import HaCluster, asked, staged
+from tests.support.ha_stage import HaCluster, asked
+from tests.support.scenarios.engine_gates import Place, begun
+from tests.support.scenarios.ha_manage_rules import RUN, add, cluster, ha, planned, run
 from tests.support.stage import Process, Stage
 from tests.support.takeover import take_up
-
-RUN = "20261121-032104-0001"
-CONF = "memory: 512\n"
-
-
-def add(rule: str, **words: Any) -> AddRule:
-    return rules_command.add(rule, rules_command.wish(**words))
 
 
 def change(rule: str, **words: Any) -> SetRule:
     return rules_command.change(rule, rules_command.wish(**words))
 
 
-def cluster(folder: Path, *, version: str = "9.2.11", nodes: int = 3) -> Stage:
-    """100 and 101 run on pve01 under HA, 102 on pve02; 103 does not belong to HA."""
-    world = HaCluster(nodes)
-    for node in world.nodes.values():
-        node.version = version
-    for vmid, node_name in ((100, "pve01"), (101, "pve01"), (102, "pve02"), (103, "pve02")):
-        world.vm(vmid, node_name, CONF, status="running")
-        if vmid != 103:
-            world.add(f"vm:{vmid}", node_name)
-    return staged(folder, world)
-
-
 def rules(stage: Stage) -> str:
     assert isinstance(stage.world, HaCluster)
     return stage.world.ha.rules or ""
-
-
-def ha(stage: Stage) -> HaCluster:
-    assert isinstance(stage.world, HaCluster)
-    return stage.world
-
-
-def planned(process: Process, procedure: Any) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), ())
-
-
-def run(stage: Stage, procedure: Any, name: str = RUN) -> RunReport:
-    process = stage.process(name)
-    return runs.start(planned(process, procedure), process.site(), name)
 
 
 @pytest.mark.parametrize(

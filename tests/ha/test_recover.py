@@ -22,27 +22,16 @@ from tests.support import branches, ha_stage
 from tests.support.ha_stage import HaCluster, asked
 from tests.support.presented import present
 from tests.support.replication_world import ReplicationWorld
+from tests.support.scenarios.ha_recover import SHARED, given_up
 from tests.support.stage import Process, Stage
 from tests.support.staged_fleet import fleet_on
 from tests.support.takeover import take_up
 
 RUN = "20261121-032104-0001"
-SHARED = "name: web\nmemory: 512\nscsi0: ceph:vm-100-disk-0,size=4G\n"
 
 
 class Cluster(ReplicationWorld, HaCluster):
     """Guests under HA, some of them with copies elsewhere."""
-
-
-def given_up(folder: Path, *, status: str = "running", lock: str = "", on: str = "pve02") -> Stage:
-    """HA has given up 100, which it looks for on pve02; 101 runs there as usual."""
-    world = HaCluster(3)
-    world.vm(100, on, SHARED + (f"lock: {lock}\n" if lock else ""), status=status)
-    world.vm(101, "pve02", SHARED, status="running")
-    failed = {"failed_nodes": ["pve02"]}
-    world.add("vm:100", "pve02", state="error", running=False, exists=False, service=failed, failback="0")
-    world.add("vm:101", "pve02")
-    return ha_stage.staged(folder, world)
 
 
 def homeless(folder: Path, *, disk: str = "ceph:vm-100-disk-0", apart: bool = False) -> Stage:

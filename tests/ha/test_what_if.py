@@ -9,46 +9,18 @@ from typing import Any
 import pytest
 
 from pvefleet.core.errors import ExitCode, Refused, UsageError
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
 from pvefleet.ha import rules_command
 from pvefleet.ha.forecast import Fate
 from pvefleet.ha.what_if import Supposition, what_if
 from pvefleet.ha.what_if_report import WhatIfReport
-from tests.support.ha_world import HaWorld
 from tests.support.operations import count_operations
 from tests.support.presented import present
-from tests.support.replication_world import ReplicationWorld
-
-SHARED = "scsi0: ceph:vm-{}-disk-0,size=4G\n"
-
-
-class Cluster(ReplicationWorld, HaWorld):
-    """Guests with disks and jobs, some of them under HA."""
-
-
-def cluster(nodes: int = 3) -> Cluster:
-    """100 and 101 run on pve01 under HA, 102 beside it; 103 runs on pve02 under HA."""
-    world = Cluster(nodes)
-    for vmid, node in ((100, "pve01"), (101, "pve01"), (102, "pve01"), (103, "pve02")):
-        world.vm(vmid, node, "memory: 2048\n" + SHARED.format(vmid), status="running")
-        if vmid != 102:
-            world.add(f"vm:{vmid}", node)
-    return world
-
-
-def facts(world: Cluster) -> ClusterFacts:
-    sections = (Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG, Section.ROOM)
-    return world.facts(*sections)
+from tests.support.scenarios.ha_what_if import SHARED, Cluster, cluster, facts, fates
 
 
 def asked(world: Cluster, lost: str = "", drained: str = "", **words: Any) -> WhatIfReport:
     wish = rules_command.wish(**words)
     return what_if(facts(world), Supposition(tuple(lost.split()), tuple(drained.split()), "new" if words else "", wish))
-
-
-def fates(report: WhatIfReport) -> dict[int, tuple[Fate, str | None]]:
-    return {one.vmid: (one.fate, one.target) for one in report.guests}
 
 
 def test_a_lost_nodes_guests_are_started_again_and_those_beside_ha_are_not() -> None:

@@ -11,9 +11,9 @@ import pytest
 from pvefleet.engine import runs
 from pvefleet.engine.procedure import Lane
 from pvefleet.joining.remove_node import Premise, RemoveNode
-from tests.joining.test_remove_node import ALIVE, RESCUE, RUN, planned, proof, staged
 from tests.support.gates import name_of
 from tests.support.member_stage import MemberStage
+from tests.support.scenarios.joining_remove_node import ALIVE, RESCUE, RUN, planned, proof, staged
 from tests.support.stage import Process
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -10,47 +9,16 @@ import pytest
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.joining.remove_node import RemoveNode
-from tests.engine.test_gates import without
-from tests.joining.test_remove_node import proof
-from tests.support.drain_stage import CONF, DrainStage, does, inhabited
+from tests.support.drain_stage import CONF, DrainStage
 from tests.support.kill_points import KillPoints
-from tests.support.replication_stage import copied, jobs
-from tests.support.stage import Killed, Process, Stage
+from tests.support.replication_stage import jobs
+from tests.support.scenarios.engine_gates import without
+from tests.support.scenarios.joining_remove_with_guests import EMPTY, staged
+from tests.support.stage import Killed, Process
 from tests.support.takeover import take_up
 
 RUN = "20261121-032104-0001"
-EMPTY = RemoveNode(("pve02",), provable=True, drain=True)
 GUESTS = {100, 101, 102, 103, 105, 110}
-
-
-def leaves(stage: Stage, name: str, argv: list[str]) -> None:
-    """A node is switched off, and taken out of the nodelist; the rest is as in any drain."""
-    assert isinstance(stage, DrainStage)
-    if argv[0] == "systemd-run":
-        stage.later(4.0, partial(switched_off, stage, name))
-    elif argv[:2] == ["pvecm", "delnode"]:
-        stage.world.alone.add(argv[2])
-    else:
-        does(stage, name, argv)
-
-
-def switched_off(stage: DrainStage, node: str) -> None:
-    stage.down_with += [(node, vmid) for vmid in (*stage.world[node].vms, *stage.world[node].containers)]
-    (stage.root / "nodes" / node / "pvefleet" / "lease").unlink()
-    stage.world.kill(node)
-    stage.proofs = (*stage.proofs, proof(node))
-
-
-def staged(folder: Path) -> DrainStage:
-    """Besides the usual guests one whose disk is replicated to pve03."""
-    world = inhabited(4)
-    world.vm(105, "pve02", "memory: 512\nscsi0: local-zfs:vm-105-disk-0,size=4G\n", status="running")
-    world.job("105-0", "pve03", on="pve02", exists=False)
-    copied(world, 105, "pve02", "pve03")
-    stage = DrainStage(folder, world, leaves)
-    (stage.root / "shims" / "pvecm").write_text('#!/bin/sh\necho "pvecm $*" >>"$STAGE_ASKED"\n')
-    (stage.root / "shims" / "pvecm").chmod(0o755)
-    return stage
 
 
 def planned(process: Process, procedure: RemoveNode = EMPTY) -> planning.Planned:

@@ -6,22 +6,15 @@ import contextlib
 import socket
 import struct
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import pytest
 
 from lab.client import Lab
 from lab.errors import LabError
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.lab
-
-
-def eventually(holds: Callable[[], object], *, seconds: float = 20.0) -> None:
-    """Watch until ``holds`` is true."""
-    end = time.monotonic() + seconds
-    while not holds():
-        assert time.monotonic() < end, "it never came true"
-        time.sleep(0.05)
 
 
 def votes(lab: Lab, node: str) -> int:
@@ -78,7 +71,7 @@ def test_a_killed_node_leaves_the_membership_and_comes_back_with_its_disk(lab: L
 
     assert lab.status()["nodes"][2]["state"] == "off"
     assert lab.status()["nodes"][2]["pid"] is None
-    eventually(lambda: votes(lab, "pve01") == 2)
+    wait_until(lambda: votes(lab, "pve01") == 2)
     lab.start("pve03")
     lab.wait_quorate()
     assert lab.exec("pve03", ["cat", "/var/lib/mark"])[1] == b"kept\n"
@@ -144,7 +137,7 @@ def test_a_frozen_node_stops_wholly_and_runs_on(lab: Lab) -> None:
     lab.freeze("pve03")
 
     assert lab.status()["nodes"][2]["state"] == "frozen"
-    eventually(lambda: votes(lab, "pve01") == 2)
+    wait_until(lambda: votes(lab, "pve01") == 2)
     with pytest.raises(LabError, match="pve03 is frozen"):
         lab.exec("pve03", ["true"])
     with dialled(lab, "pve03") as connection:
@@ -153,7 +146,7 @@ def test_a_frozen_node_stops_wholly_and_runs_on(lab: Lab) -> None:
     assert lab.status()["nodes"][2]["state"] == "running"
     lab.wait_quorate()
     tick = lab.exec("pve03", ["cat", "/run/tick"])[1]
-    eventually(lambda: lab.exec("pve03", ["cat", "/run/tick"])[1] != tick)
+    wait_until(lambda: lab.exec("pve03", ["cat", "/run/tick"])[1] != tick)
     lab.exec("pve03", ["pkill", "-f", "run/tick"])
 
 
@@ -163,13 +156,13 @@ def test_a_cut_link_costs_the_link_and_not_the_membership(lab: Lab) -> None:
     lab.cut("pve02", link=1)
 
     assert lab.status()["nodes"][1]["cut"] == [1]
-    eventually(lambda: connected_links(lab, "pve01") == 3)
-    eventually(lambda: connected_links(lab, "pve02") == 2)
+    wait_until(lambda: connected_links(lab, "pve01") == 3)
+    wait_until(lambda: connected_links(lab, "pve02") == 2)
     assert ring(lab, "pve01") == before
     assert not greets_within_a_second(lab, "pve02", link=1)
     assert greets(lab, "pve02", link=0)
     lab.heal("pve02", link=1)
-    eventually(lambda: connected_links(lab, "pve02") == 4)
+    wait_until(lambda: connected_links(lab, "pve02") == 4)
     assert ring(lab, "pve01") == before
 
 
@@ -180,13 +173,13 @@ def greets_within_a_second(lab: Lab, node: str, *, link: int) -> bool:
 
 def test_a_node_with_both_links_cut_is_alone_and_a_cut_outlasts_a_restart(lab: Lab) -> None:
     lab.cut("pve03")
-    eventually(lambda: not quorate(lab, "pve03"))
-    eventually(lambda: votes(lab, "pve01") == 2)
+    wait_until(lambda: not quorate(lab, "pve03"))
+    wait_until(lambda: votes(lab, "pve01") == 2)
 
     lab.kill("pve03")
     lab.start("pve03")
 
-    eventually(lambda: votes(lab, "pve03") == 1)
+    wait_until(lambda: votes(lab, "pve03") == 1)
     assert votes(lab, "pve01") == 2
     lab.heal("pve03")
     lab.wait_quorate()
@@ -229,8 +222,8 @@ def test_in_a_partition_the_larger_side_keeps_quorum(lab: Lab) -> None:
     lab.partition(["pve01", "pve02"], ["pve03"])
 
     assert lab.status()["partition"] == [["pve01", "pve02"], ["pve03"]]
-    eventually(lambda: votes(lab, "pve03") == 1)
-    eventually(lambda: votes(lab, "pve01") == 2)
+    wait_until(lambda: votes(lab, "pve03") == 1)
+    wait_until(lambda: votes(lab, "pve01") == 2)
     assert quorate(lab, "pve01")
     assert not quorate(lab, "pve03")
     assert greets(lab, "pve03")
@@ -242,7 +235,7 @@ def test_a_partition_names_one_side_and_the_rest_is_the_other(lab: Lab) -> None:
     lab.partition(["pve02"])
 
     assert lab.status()["partition"] == [["pve02"], ["pve01", "pve03"]]
-    eventually(lambda: votes(lab, "pve01") == 2)
+    wait_until(lambda: votes(lab, "pve01") == 2)
 
 
 @pytest.mark.parametrize(

@@ -7,8 +7,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -17,6 +15,7 @@ from lab import processes
 from lab.client import Lab
 from lab.errors import LabError
 from lab.launch import free_block
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.lab
 
@@ -30,14 +29,6 @@ Lab.up(Path(sys.argv[1]), blank=True, block=int(sys.argv[2]), tied=sys.argv[3] =
 print("up", flush=True)
 time.sleep(600)
 """
-
-
-def eventually(holds: Callable[[], object], *, seconds: float = 20.0) -> None:
-    """Watch until ``holds`` is true."""
-    end = time.monotonic() + seconds
-    while not holds():
-        assert time.monotonic() < end, "it never came true"
-        time.sleep(0.02)
 
 
 def start_elsewhere(state_dir: Path, block: int, how: str) -> subprocess.Popen[str]:
@@ -88,7 +79,7 @@ def test_a_lab_whose_outer_process_is_killed_leaves_no_process_and_no_namespace(
 
     os.kill(lab.state.pid(), signal.SIGKILL)
 
-    eventually(lambda: are_gone({process.pid for process in everything}))
+    wait_until(lambda: are_gone({process.pid for process in everything}))
     assert inside_a_namespace_of(state_dir) == []
     lab.down()
 
@@ -120,7 +111,7 @@ def test_only_a_tied_lab_ends_with_the_process_that_started_it(state_dir: Path, 
         starter.wait()
 
         if how == "tied":
-            eventually(lambda: are_gone(pids))
+            wait_until(lambda: are_gone(pids))
         else:
             lab = Lab.attach(state_dir)
             assert lab.exec("pve02", ["true"])[0] == 0
@@ -130,13 +121,13 @@ def test_only_a_tied_lab_ends_with_the_process_that_started_it(state_dir: Path, 
 
 def test_a_start_that_is_killed_halfway_leaves_nothing(state_dir: Path) -> None:
     with start_elsewhere(state_dir, free_block(FIRST_BLOCK), "free") as starter:
-        eventually(lambda: len(lab_processes(state_dir)) > 3)
+        wait_until(lambda: len(lab_processes(state_dir)) > 3)
         pids = {process.pid for process in lab_processes(state_dir)}
 
         starter.kill()
         starter.wait()
 
-        eventually(lambda: are_gone(pids) and not Lab.lives_in(state_dir))
+        wait_until(lambda: are_gone(pids) and not Lab.lives_in(state_dir))
 
 
 def test_a_second_lab_in_the_same_folder_or_on_the_same_addresses_is_refused(state_dir: Path, tmp_path: Path) -> None:

@@ -17,8 +17,8 @@ from pvefleet.evidence.power import PowerOutcome, PowerReport
 from pvefleet.expected_votes.procedure import Expected
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.power.power_on_command import power
-from tests.evidence.test_expected_votes import RUN, proof, votequorum
-from tests.evidence.test_returning import Cluster
+from tests.support.scenarios.evidence_expected_votes import RUN, proof, votequorum
+from tests.support.scenarios.evidence_returning import Cluster
 from tests.support.stage import Stage
 from tests.support.staged_fleet import fleet_on
 

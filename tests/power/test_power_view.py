@@ -16,8 +16,8 @@ from pvefleet.evidence.power import PowerOutcome, PowerReport
 from pvefleet.findings.evidence import OTHER_MACHINES_BMC
 from pvefleet.findings.quorum import EXPECTED_VOTES_SET_BY_HAND
 from pvefleet.findings.removal import MUST_NOT_BOOT_AGAIN
-from tests.evidence.test_checks import WORD, silent
 from tests.support.presented import present
+from tests.support.scenarios.evidence_checks import WORD, silent
 
 UNPLUGGED = "fab node.power pve02 on --accept QUO-W-0003:pve02='its cluster network is unplugged'"
 FORCED = EXPECTED_VOTES_SET_BY_HAND.finding("pve02", "quorum was set by hand", fix=f"Unplug it, then: `{UNPLUGGED}`")

@@ -58,21 +58,21 @@ from pvefleet.snapshots.retention import Keep
 from pvefleet.snapshots.rollback_guest import RollbackGuest
 from pvefleet.snapshots.snapshot_removal import Series
 from pvefleet.snapshots.unlock_guest import UnlockGuest
-from tests.corosync import test_change_links as linking
-from tests.corosync.test_refresh_node import staged as asleep
-from tests.corosync.test_test_link import staged as cut
-from tests.drain.test_move_guest import staged as managed
-from tests.ha.test_disarmed_ha import disarmed
-from tests.ha.test_disarmed_ha import staged as with_ha
-from tests.ha.test_recover import given_up
-from tests.joining.test_create import staged as apart
-from tests.joining.test_reset_node import staged as removed
 from tests.released import clusters
 from tests.support.certificate_stage import fingerprint
 from tests.support.certificate_stage import staged as certified
 from tests.support.drain_stage import cluster as inhabited
 from tests.support.failover_stage import returned
 from tests.support.qdevice_stage import HOST
+from tests.support.scenarios import corosync_change_links as linking
+from tests.support.scenarios.corosync_refresh_node import staged as asleep
+from tests.support.scenarios.corosync_test_link import staged as cut
+from tests.support.scenarios.disarmed_ha import disarmed
+from tests.support.scenarios.disarmed_ha import staged as with_ha
+from tests.support.scenarios.drain_move_guest import staged as managed
+from tests.support.scenarios.ha_recover import given_up
+from tests.support.scenarios.joining_create import staged as apart
+from tests.support.scenarios.joining_reset_node import staged as removed
 from tests.support.site_stage import site, site_back
 from tests.support.stage import Stage
 from tests.support.world import NOW

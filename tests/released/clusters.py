@@ -10,8 +10,6 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519
 from cryptography.x509.oid import NameOID
 
-from tests.evidence.test_expected_votes import votequorum
-from tests.joining.test_remove_node import powers_off
 from tests.support import certificate_stage, failover_stage, ha_stage, join_stage, qdevice_stage, replication_stage
 from tests.support.certificate_stage import CertificateStage
 from tests.support.certificates import CUSTOM
@@ -22,6 +20,8 @@ from tests.support.ha_stage import HaCluster
 from tests.support.member_stage import MemberStage
 from tests.support.replication_stage import copied
 from tests.support.replication_world import ReplicationWorld
+from tests.support.scenarios.evidence_expected_votes import votequorum
+from tests.support.scenarios.joining_remove_node import powers_off
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
 from tests.support.stage import Stage, restarts
 from tests.support.world import NOW, World

@@ -16,8 +16,8 @@ from pvefleet.runbooks.following import Follower
 from pvefleet.runbooks.run_report import awaited, filled_of, run_report
 from tests.released.files import KEPT
 from tests.released.reports import OWN_RUNBOOK, Result, recorded_reports, replay, unpack
-from tests.released.test_files import lost
-from tests.runbooks.test_following import Room
+from tests.support.scenarios.released_files import lost
+from tests.support.scenarios.runbooks_following import Room
 
 RECORDED = [(release, name) for release in KEPT for name in recorded_reports(release) if name != OWN_RUNBOOK]
 SHIPPED_RUNBOOKS = ("runbook.list", "runbook.print", "runbook.show")

@@ -29,7 +29,7 @@ from tests.released.changes import CHANGES
 from tests.released.clusters import certificate
 from tests.released.files import READERS, REHEARSED_CLUSTER, RELEASES, ROOT, meaning, state_in
 from tests.released.journals import RUN, killed
-from tests.status import test_logs as journals_of_nodes
+from tests.support.scenarios import logs as journals_of_nodes
 
 LOCAL = "cluster.restart-corosync"
 """The run whose copy on the machine that began it is kept as well."""

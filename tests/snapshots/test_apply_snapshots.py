@@ -12,35 +12,14 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.snapshots.apply_snapshots import ApplySnapshots
-from pvefleet.snapshots.create_snapshots import CreateSnapshots
-from pvefleet.snapshots.delete_snapshots import PruneSnapshots
-from pvefleet.snapshots.retention import Keep
-from pvefleet.snapshots.snapshot_removal import Series
 from tests.support.kill_points import KillPoints
-from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
+from tests.support.scenarios.apply_snapshots import APPLY, DONE, NEXT, OLD, left, world
+from tests.support.snapshot_stage import staged
 from tests.support.stage import Killed, Process
 from tests.support.takeover import take_up
 from tests.support.world import NOW
 
 RUN = "20261121-032104-0001"
-NEXT = "auto-daily-20261121-032104"
-OLD = [f"auto-daily-202611{day}-030000" for day in (17, 18, 19)]
-APPLY = ApplySnapshots(
-    CreateSnapshots("@all", NEXT),
-    PruneSnapshots(guests="@all", series=Series("daily"), keep=Keep(last=3), now=int(NOW), coming=NEXT),
-)
-
-
-def world() -> SnapshotWorld:
-    """Two machines with three daily snapshots each, and one that is new."""
-    made = SnapshotWorld()
-    for vmid in (100, 101, 102):
-        made.vm(vmid, f"pve{vmid - 99:02d}")
-        conf = made.conf(vmid)
-        if vmid != 102:
-            conf.snapshots |= {name: {"snaptime": str(int(NOW) - 86400 * (4 - at))} for at, name in enumerate(OLD)}
-        made.write(vmid, conf)
-    return made
 
 
 def planned(process: Process, apply: ApplySnapshots = APPLY, *accepts: Accept) -> planning.Planned:
@@ -55,13 +34,6 @@ def start(process: Process, apply: ApplySnapshots = APPLY, *accepts: Accept) -> 
 
 def refused(report: RunReport) -> dict[str, str]:
     return {step.id: step.why for step in report.steps if step.phase == "refused"}
-
-
-def left(stage: SnapshotStage) -> dict[int, list[str]]:
-    return {vmid: sorted(stage.guests.snapshots(vmid)) for vmid in (100, 101, 102)}
-
-
-DONE = {100: [*OLD[1:], NEXT], 101: [*OLD[1:], NEXT], 102: [NEXT]}
 
 
 def test_the_new_one_counts_among_those_that_are_kept(tmp_path: Path) -> None:

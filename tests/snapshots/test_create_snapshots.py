@@ -10,7 +10,7 @@ import pytest
 
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.core.errors import ExitCode, UsageError
-from pvefleet.engine import copies, planning, runs
+from pvefleet.engine import copies, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Use
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -18,28 +18,10 @@ from pvefleet.facts.section import Reads
 from pvefleet.guests.guest_lanes import Limits
 from pvefleet.snapshots.create_snapshots import CreateSnapshots
 from tests.support.kill_points import KillPoints
+from tests.support.scenarios.create_snapshots import NAME, RUN, planned, world
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
-from tests.support.stage import Killed, Process
+from tests.support.stage import Killed
 from tests.support.takeover import take_up
-
-RUN = "20261121-032104-0001"
-NAME = "before"
-
-
-def world(guests: int = 3) -> SnapshotWorld:
-    """Guests 100, 101, …, every third one a container, spread over three nodes."""
-    made = SnapshotWorld()
-    for number in range(guests):
-        add = made.ct if number % 3 == 2 else made.vm
-        add(100 + number, f"pve{number % 3 + 1:02d}", status="running" if number % 2 else "stopped")
-    return made
-
-
-def planned(
-    process: Process, guests: str = "@all", name: str = NAME, accepts: tuple[Accept, ...] = (), **options: Any
-) -> planning.Planned:
-    procedure = CreateSnapshots(guests, name, **options)
-    return planning.plan(procedure, process.site().observe(procedure.reads), accepts)
 
 
 def create(stage: SnapshotStage, guests: str = "@all", name: str = NAME, **options: Any) -> RunReport:

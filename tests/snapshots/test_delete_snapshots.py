@@ -19,37 +19,16 @@ from pvefleet.snapshots.snapshot_removal import Series
 from pvefleet.snapshots.snapshot_task import drop
 from tests.support.kill_points import KillPoints
 from tests.support.operations import count_operations
+from tests.support.scenarios.delete_snapshots import DAY, prune, world
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
 from tests.support.stage import Killed, Process
 from tests.support.takeover import take_up
-from tests.support.world import NOW
 
 RUN = "20261121-032104-0001"
-DAY = 86400
-
-
-def world(guests: int = 3, days: int = 4) -> SnapshotWorld:
-    """Machines with a snapshot of ours for each of so many days, the last one today, and one by hand before them."""
-    made = SnapshotWorld()
-    for number in range(guests):
-        vmid = 100 + number
-        made.vm(vmid, f"pve{number % 3 + 1:02d}")
-        conf = made.conf(vmid)
-        names = ["by-hand", *(f"auto-202611{21 - back:02d}-030000" for back in range(days - 1, -1, -1))]
-        for at, name in enumerate(names):
-            parent = {"parent": names[at - 1]} if at else {}
-            conf.snapshots[name] = parent | {"snaptime": str(int(NOW) - (len(names) - 1 - at) * DAY)}
-        conf.options["parent"] = names[-1]
-        made.write(vmid, conf)
-    return made
 
 
 def delete(name: str, guests: str = "@all", **options: Any) -> DeleteSnapshots:
     return DeleteSnapshots(guests=guests, snapshot=name, **options)
-
-
-def prune(keep: Keep, series: Series | None = None, guests: str = "@all") -> PruneSnapshots:
-    return PruneSnapshots(guests=guests, series=series or Series(), keep=keep, now=int(NOW))
 
 
 def planned(process: Process, procedure: Any, *accepts: Accept) -> planning.Planned:

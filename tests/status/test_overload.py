@@ -22,8 +22,8 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.waiting import Waiting
 from pvefleet.status.check import check_report
 from pvefleet.status.checks import links_report, nodes_report, status_report
-from tests.findings.test_one_cause import cluster as cluster_with_guests
 from tests.support.fleets import Wired, fleet_of
+from tests.support.scenarios.findings_one_cause import cluster as cluster_with_guests
 from tests.support.world import World
 
 SECTIONS = (Section.GUESTS, Section.HEALTH, Section.CERTIFICATES, Section.HA, Section.REPLICATION, Section.ROOM)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import io
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -12,41 +10,18 @@ import pytest
 from pvefleet.app.on_node import replayed
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.facts import cluster, recording
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.fleet.environment import Environment
 from pvefleet.guests.guest_list import guest_list
 from pvefleet.guests.selector import parse
-from pvefleet.ha.checks import ha_groups_report, ha_report, ha_rules_report
-from pvefleet.replication.checks import replication_list, replication_log, replication_report
+from pvefleet.replication.checks import replication_report
 from pvefleet.replication.replication_log_command import read_log
-from pvefleet.snapshots.checks import snapshot_list
 from pvefleet.snapshots.lists_command import list_copies, list_guests
-from pvefleet.status.check import check_report
-from pvefleet.status.checks import links_report, nodes_report, status_report
-from tests.support.ha_world import HaWorld
-from tests.support.presented import present
-from tests.support.replication_world import HOUR, ReplicationWorld
+from pvefleet.status.checks import status_report
+from tests.support.replication_world import HOUR
+from tests.support.scenarios.status_replay import REPORTS, Cluster, printed
 
 EVERYTHING = frozenset(Section)
-REPORTS: dict[str, Callable[[ClusterFacts], Any]] = {
-    "cluster.status": status_report,
-    "cluster.nodes": nodes_report,
-    "cluster.links": links_report,
-    "cluster.check": check_report,
-    "ha.status": ha_report,
-    "ha.rules": ha_rules_report,
-    "ha.groups": ha_groups_report,
-    "replication.status": replication_report,
-    "replication.list": replication_list,
-    "replication.log": replication_log,
-    "guest.list": lambda facts: guest_list(facts, parse("@all")),
-    "snapshot.list": lambda facts: snapshot_list(facts, parse("@all")),
-}
-
-
-class Cluster(ReplicationWorld, HaWorld):
-    """Guests, jobs and HA in one cluster."""
 
 
 def troubled() -> Cluster:
@@ -65,15 +40,6 @@ def troubled() -> Cluster:
     world["pve02"].overrides["quorum"] = (0, "Quorum-Informationen\n", "warned\n")
     world.cut.add(("pve01", 1))
     return world
-
-
-def printed(report: Any) -> tuple[str, str]:
-    texts = []
-    for as_json in (False, True):
-        out = io.StringIO()
-        present(report, as_json=as_json, out=out, width=120)
-        texts.append(out.getvalue())
-    return texts[0], texts[1]
 
 
 @pytest.mark.parametrize("command", REPORTS)

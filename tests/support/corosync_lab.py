@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +12,7 @@ from parsers import corosync_conf
 from parsers.corosync_conf import CorosyncConf
 from pvefleet.corosync.corosync_edit import with_version
 from pvefleet.corosync.link_edit import link_numbers, without_link
-from tests.support.waiting import last_of
+from tests.support.waiting import wait_until
 
 SETTLES = 60.0
 """Seconds in which a configuration that a test puts in place has to run everywhere."""
@@ -57,11 +57,6 @@ def left_behind(lab: Lab, names: Iterable[str] = ()) -> list[str]:
     return [f"{node}: {line}" for node in names or lab.names for line in text(lab, node, "sh", "-c", look).splitlines()]
 
 
-def eventually(holds: Callable[[], bool], seconds: float) -> bool:
-    """Wait until something holds, for at most so many seconds, and return whether it does."""
-    return last_of(holds, bool, seconds)
-
-
 def quorate(lab: Lab) -> bool:
     """Has every node quorum?"""
     return all("Quorate:          Yes" in text(lab, node, "corosync-quorumtool", "-s") for node in lab.names)
@@ -77,14 +72,14 @@ def fall_asleep(lab: Lab) -> None:
     """Let pve03 have another configuration than the cluster, and no corosync."""
     sh(lab, "pve03", "systemctl stop corosync; sed -i 's/^  token:.*/  token: 1777/' /etc/corosync/corosync.conf")
     others = f"Nodes:            {len(lab.names) - 1}"
-    assert eventually(lambda: others in text(lab, "pve01", "corosync-quorumtool", "-s"), 30)
+    assert wait_until(lambda: others in text(lab, "pve01", "corosync-quorumtool", "-s"), 30)
 
 
 def be_left_alone(lab: Lab) -> None:
     """Let pve01 be the only one that runs."""
     for name in ("pve02", "pve03"):
         lab.kill(name)
-    assert eventually(lambda: "Quorate:          No" in text(lab, "pve01", "corosync-quorumtool", "-s"), 60)
+    assert wait_until(lambda: "Quorate:          No" in text(lab, "pve01", "corosync-quorumtool", "-s"), 60)
 
 
 def lay(lab: Lab, content: CorosyncConf) -> None:
@@ -93,9 +88,9 @@ def lay(lab: Lab, content: CorosyncConf) -> None:
     put = "cat >/etc/pve/corosync.conf.new && mv /etc/pve/corosync.conf.new /etc/pve/corosync.conf"
     text_ = corosync_conf.serialise(with_version(content, version))
     assert lab.exec("pve01", ["sh", "-c", put], stdin=text_.encode())[0] == 0
-    assert eventually(lambda: state(lab) == [(version,) * 3] * len(lab.names), SETTLES), state(lab)
+    assert wait_until(lambda: state(lab) == [(version,) * 3] * len(lab.names), SETTLES), state(lab)
     wanted = dict.fromkeys(lab.names, len(link_numbers(content)) * (len(lab.names) - 1))
-    assert eventually(lambda: connected(lab, lab.names) == wanted, SETTLES), connected(lab, lab.names)
+    assert wait_until(lambda: connected(lab, lab.names) == wanted, SETTLES), connected(lab, lab.names)
 
 
 def connected(lab: Lab, names: Iterable[str]) -> dict[str, int]:

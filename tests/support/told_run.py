@@ -23,7 +23,7 @@ from pvefleet.engine.journal import state
 from pvefleet.fleet.environment import current
 from pvefleet.views.pipes import quiet_on_a_closed_pipe
 from pvefleet.views.progress import progress
-from tests.snapshots.test_rollback_guest import RUN, back, planned, world
+from tests.support.scenarios.snapshots_rollback_guest import RUN, back, planned, world
 from tests.support.snapshot_stage import staged
 
 UNDISTURBED = {"run": ["qm rollback 100 three"], "state": "done", "ha": "vm: 100\n\tstate started\n\n"}

@@ -1,4 +1,4 @@
-"""Waiting for a lab without taking the processor that it needs."""
+"""Waiting in tests, without taking the processor time that a lab needs."""
 
 from __future__ import annotations
 
@@ -6,15 +6,31 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
+from lab.client import Lab
+
 T = TypeVar("T")
 HANGS = 1800
 """Seconds after which a process of an in-memory test counts as hung. Beside the labs it may starve for minutes."""
 
 
-def last_of(ask: Callable[[], T], fits: Callable[[T], object], seconds: float) -> T:
-    """Ask until the answer fits, for at most so many seconds, and return the last one.
+def wait_until(condition: Callable[[], T], seconds: float = 20.0) -> T:
+    """Return the first true result of *condition*. Fail the test if there is none within *seconds*."""
+    result = last_of(condition, bool, seconds, min_pause=0.02)
+    assert result, f"the condition was not met within {seconds} s"
+    return result
 
-    Costly questions come rarely, and so do all after a long wait.
+
+def wait_for_script(lab: Lab, node: str, script: str, seconds: float = 90.0) -> str:
+    """Run *script* on a lab node until it succeeds, and return its output."""
+    ran = last_of(lambda: lab.exec(node, ["sh", "-c", script], timeout=60), lambda ran: ran[0] == 0, seconds)
+    assert ran[0] == 0, (script, ran)
+    return ran[1].decode()
+
+
+def last_of(ask: Callable[[], T], fits: Callable[[T], object], seconds: float, *, min_pause: float = 0.3) -> T:
+    """Call *ask* until its answer fits or *seconds* have passed, and return the last answer for the test to assert on.
+
+    The pause between calls grows with the cost of a call and with the time spent waiting.
     """
     start = time.monotonic()
     while True:
@@ -23,4 +39,4 @@ def last_of(ask: Callable[[], T], fits: Callable[[T], object], seconds: float) -
         now = time.monotonic()
         if fits(answer) or now - start > seconds:
             return answer
-        time.sleep(min(2.0, max(0.3, 1.5 * (now - began), (now - start) / 10)))
+        time.sleep(min(2.0, max(min_pause, 1.5 * (now - began), (now - start) / 10)))

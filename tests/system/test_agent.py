@@ -9,8 +9,9 @@ import pytest
 from lab.client import Lab
 from pvefleet.facts.black_box import FOLDER, LAST_SEEN
 from tests.support.console import typed
-from tests.support.corosync_lab import eventually, sh
+from tests.support.corosync_lab import sh
 from tests.support.labs import everywhere, is_sick, replace_later
+from tests.support.waiting import wait_until
 from tests.system.conftest import Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
@@ -56,7 +57,7 @@ def test_the_boxes_go_on_without_the_node_that_wrote_them_and_tell_of_it(operato
     lab.kill("pve01")
 
     newer = f"[ {FOLDER}/blackbox.zip -nt {LAST_SEEN}/pve01.zip ]"
-    assert eventually(lambda: sh(lab, "pve03", newer)[0] == 0, 120), "a new membership is written down"
+    assert wait_until(lambda: sh(lab, "pve03", newer)[0] == 0, 120), "a new membership is written down"
     for words in (("cluster.status",), ("guest.list",), ("replication.status",), ("guest.failover", "pve01", "--plan")):
         found = operator.fab("-t", "3", *words, "--json").document["findings"]
         (knew,) = (one for one in found if one["code"] == "AGT-I-0001")
@@ -88,7 +89,7 @@ def test_an_operators_key_stays_and_that_of_a_node_which_has_left_goes(operator:
     assert operator.fab("node.prepare", "pve02", "--yes").exit == 0
     before = sh(lab, "pve02", f"cat {KEYS}")
     sh(lab, "pve02", f"echo ssh-rsa AAAA pvefleet-agent:pve09 >>{KEYS}; sleep 1; touch /etc/corosync/corosync.conf")
-    assert eventually(lambda: sh(lab, "pve02", f"cat {KEYS}") == before, 60)
+    assert wait_until(lambda: sh(lab, "pve02", f"cat {KEYS}") == before, 60)
 
     assert operator.fab("node.uninstall", "pve02", "--yes").exit == 0
 

@@ -14,11 +14,11 @@ from lab.launch import free_block
 from pvefleet.agent import single_file
 from pvefleet.backup.encryption import DECRYPT
 from tests.support.console import typed
-from tests.support.corosync_lab import eventually, sh
+from tests.support.corosync_lab import sh
 from tests.support.labs import replace_later, shared
-from tests.support.waiting import last_of
+from tests.support.scenarios.lab_maintenance import running
+from tests.support.waiting import last_of, wait_until
 from tests.system.conftest import FIRST_BLOCK, Operator, Ran
-from tests.system.test_maintenance import running
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
@@ -89,14 +89,14 @@ def test_a_change_of_all_nodes_is_killed_leaves_no_ssh_and_is_resumed(console: C
     until = "timeout 60 sh -c 'until grep -q intent /root/told; do sleep 0.2; done' && pgrep -x ssh && kill -9 $!"
     assert typed(lab, NODE, "sh", "-c", begin + until).exit == 0
 
-    assert eventually(lambda: sh(lab, NODE, "pgrep -x ssh; ls /run | grep pvefleet-ssh")[1] == "", 10)
+    assert wait_until(lambda: sh(lab, NODE, "pgrep -x ssh; ls /run | grep pvefleet-ssh")[1] == "", 10)
     console("run.resume", "--yes")
 
 
 def test_a_node_that_slept_through_a_change_fetches_it(console: Console, lab: Lab) -> None:
     lab.exec(NODE, ["systemctl", "stop", "corosync"])
     newer = "cd /etc/pve && sed 's/config_version: .*/&0/' corosync.conf >newer && mv newer corosync.conf"
-    assert eventually(lambda: sh(lab, "pve01", newer)[0] == 0, 30)
+    assert wait_until(lambda: sh(lab, "pve01", newer)[0] == 0, 30)
 
     console("cluster.refresh-node", NODE, "--yes")
 

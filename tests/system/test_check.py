@@ -6,15 +6,13 @@ import pytest
 
 from lab.client import Lab
 from tests.lab.pve.holding import Shell
+from tests.support.scenarios.lab_check import TRUE_OF_THE_MACHINE
 from tests.system.conftest import Operator
 
 pytestmark = pytest.mark.lab
 
 TRUE_OF_THE_LAB = ("PRE-I-0001", "REP-I-0019")
 """Notes, which change no exit code: no node is prepared, and some of the sample's guests are not replicated."""
-
-TRUE_OF_THE_MACHINE = ("LNK-W-0002", "LNK-W-0003", "LNK-W-0005")
-"""Links that other tests cut, or that have too little processor time: corosync itself measured both, in this hour."""
 
 
 @pytest.fixture

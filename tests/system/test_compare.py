@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import time
-
 import pytest
 
 from lab.client import Lab
+from tests.support.waiting import wait_for_script
 from tests.system.conftest import Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
@@ -20,18 +19,11 @@ def out(lab: Lab, node: str, script: str) -> str:
     return said.decode()
 
 
-def until(lab: Lab, node: str, script: str, seconds: float = 60.0) -> None:
-    end = time.monotonic() + seconds
-    while lab.exec(node, ["sh", "-c", script], timeout=60)[0]:
-        assert time.monotonic() < end, script
-        time.sleep(0.3)
-
-
 @pytest.mark.parametrize("advice", [False, True], ids=["connected all the same", "its copy given up first"])
 def test_a_node_that_was_written_on_alone(operator: Operator, lab: Lab, advice: bool) -> None:
     lab.partition(["pve01", "pve03"], ["pve02"])
     for node, votes in (("pve01", 2), ("pve02", 1)):
-        until(lab, node, f"corosync-quorumtool -s | grep -q 'Total votes: *{votes}'")
+        wait_for_script(lab, node, f"corosync-quorumtool -s | grep -q 'Total votes: *{votes}'")
     out(lab, "pve01", "echo ours >/etc/pve/ours")
     well = operator.fab("cluster.compare", "--json")
     assert [(side["nodes"], side["undone"]) for side in well.document["sides"]] == [
@@ -41,7 +33,7 @@ def test_a_node_that_was_written_on_alone(operator: Operator, lab: Lab, advice: 
     assert well.exit == 0, well.out
 
     out(lab, "pve02", "corosync-quorumtool -e 1")
-    until(lab, "pve02", "[ $(stat -c %A /etc/pve/local) = lrwxr-xr-x ]")
+    wait_for_script(lab, "pve02", "[ $(stat -c %A /etc/pve/local) = lrwxr-xr-x ]")
     out(lab, "pve02", MANY)
     found = operator.fab("cluster.compare", "--json")
     assert found.exit == 5, found.out
@@ -54,8 +46,8 @@ def test_a_node_that_was_written_on_alone(operator: Operator, lab: Lab, advice: 
     lab.join()
     if advice:
         out(lab, "pve02", after)
-    until(lab, "pve01", "corosync-quorumtool -s | grep -q 'Total votes: *3'")
+    wait_for_script(lab, "pve01", "corosync-quorumtool -s | grep -q 'Total votes: *3'")
     wins, loses = ("ours", "alone") if advice else ("alone", "ours")
     for node in lab.names:
-        until(lab, node, f"[ -e /etc/pve/{wins} ] && [ ! -e /etc/pve/{loses} ]")
+        wait_for_script(lab, node, f"[ -e /etc/pve/{wins} ] && [ ! -e /etc/pve/{loses} ]")
     out(lab, "pve01", f"rm /etc/pve/{wins}")

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 import pytest
@@ -16,6 +15,7 @@ from pvefleet.corosync.corosync_edit import with_version
 from pvefleet.corosync.link_edit import add_link, change_link, remove_link
 from pvefleet.corosync.totem import plan_totem
 from pvefleet.corosync.totem_keys import KEYS, parse_settings
+from tests.support.waiting import wait_until
 from tests.system.conftest import Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
@@ -64,17 +64,7 @@ class Corosync:
         wanted = corosync_conf.read(text).config_version
         limit = timers(configured(self.conf())).reload
         self.write(text)
-        assert eventually(lambda: self.versions() == {wanted}, limit), self.versions()
-
-
-def eventually(holds: Callable[[], bool], seconds: float) -> bool:
-    """Does it hold, now or within so many seconds?"""
-    end = time.monotonic() + seconds
-    while not holds():
-        if time.monotonic() > end:
-            return False
-        time.sleep(0.1)
-    return True
+        assert wait_until(lambda: self.versions() == {wanted}, limit), self.versions()
 
 
 def content(conf: corosync_conf.CorosyncConf) -> str:
@@ -189,7 +179,7 @@ def applied(corosync: Corosync, edits: tuple[ConfEdit, ...], after: tuple[set[in
     limit = timers(configured(corosync.conf())).link_return
     for one, links in zip(edits, after, strict=True):
         corosync.apply(one.text)
-        assert eventually(lambda links=links: corosync.links() == links, limit), (one.what, corosync.links())  # type: ignore[misc]
+        assert wait_until(lambda links=links: corosync.links() == links, limit), (one.what, corosync.links())  # type: ignore[misc]
         assert corosync.lab.exec("pve03", ["corosync-quorumtool", "-s"])[0] == 0
 
 
@@ -248,7 +238,7 @@ def test_an_address_changed_in_place_is_refused_by_corosync_and_named(corosync: 
     def refused() -> bool:
         return corosync.cmap().int("config.reload_status") not in (None, 1)
 
-    assert eventually(refused, 10)
+    assert wait_until(refused, 10)
     ran = operator.fab("cluster.corosync", "--json")
     assert {("DRF-W-0005", "lab"), ("DRF-W-0004", "lab")} <= set(ran.findings)
     assert ran.exit == 4

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from lab.launch import free_block
 from parsers import corosync_conf
 from pvefleet.cluster.timers import configured, timers
 from pvefleet.cluster.totem import ConfEdit
@@ -20,7 +19,6 @@ from pvefleet.engine.procedure import Step
 from tests.support.changing import Changing
 from tests.support.corosync_lab import (
     conf,
-    eventually,
     lay,
     left_behind,
     made_with,
@@ -30,38 +28,19 @@ from tests.support.corosync_lab import (
     text,
     with_one_link,
 )
-from tests.support.labs import shared, undisturbed
-from tests.system.conftest import CHANGE_SECONDS, Operator, well
+from tests.support.scenarios.lab_corosync_changes import changed, operator
+from tests.support.waiting import wait_until
+from tests.system.conftest import CHANGE_SECONDS, Operator
+
+__all__ = ["changed", "operator"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 NODES = ("pve01", "pve02", "pve03")
-FIRST_BLOCK = 165
 SOON = 18
 """Seconds after which a fallback fires here."""
 COMES_BACK = 120.0
 """Seconds in which a fallback has to have healed a cluster, its own waiting included."""
-
-
-@pytest.fixture
-def changed(tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """Three nodes without guests, for this module alone."""
-
-    def start() -> Lab:
-        folder = tmp_path_factory.mktemp("changes")
-        lab = Lab.up(folder, nodes=3, block=free_block(FIRST_BLOCK), ha=False, guests=0, tied=True)
-        made_with(lab)
-        return lab
-
-    return shared("changes", start)
-
-
-@pytest.fixture
-def operator(changed: Lab) -> Operator:
-    """An operator whose cluster is well."""
-    somebody = Operator(changed.hosts_toml)
-    assert undisturbed(changed) or well(somebody, changed)
-    return somebody
 
 
 def fab(operator: Operator, *argv: str, folder: Path | None = None) -> tuple[int, str]:
@@ -150,10 +129,10 @@ def test_the_packets_come_through_again_when_the_workstation_vanishes(
 ) -> None:
     running = Changing(operator.hosts, tmp_path / "one", "cluster.test-link", "--link", "1", "--node", "pve02", "--yes")
     running.until("drop/pve02", "intent")
-    assert eventually(lambda: text(changed, "pve02", "nft", "list", "tables") != "", 30)
+    assert wait_until(lambda: text(changed, "pve02", "nft", "list", "tables") != "", 30)
     running.kill()
 
-    assert eventually(lambda: text(changed, "pve02", "nft", "list", "tables") == "", 60)
+    assert wait_until(lambda: text(changed, "pve02", "nft", "list", "tables") == "", 60)
     exit_, said = fab(operator, "run.clean", "--yes", folder=tmp_path / "two")
     assert exit_ == 0, said
     assert operator.runs(PVEFLEET_STATE=str(tmp_path / "three"))[0]["state"] == "cleaned"
@@ -165,7 +144,7 @@ def test_a_node_that_slept_through_a_change_comes_back(changed: Lab, operator: O
     old = corosync_conf.read(conf(changed))
     new = conf(changed).replace(f"config_version: {old.config_version}", f"config_version: {old.config_version + 1}")
     put = "cat >/etc/pve/corosync.conf.new && mv /etc/pve/corosync.conf.new /etc/pve/corosync.conf"
-    assert eventually(lambda: changed.exec("pve01", ["sh", "-c", put], stdin=new.encode())[0] == 0, 30)
+    assert wait_until(lambda: changed.exec("pve01", ["sh", "-c", put], stdin=new.encode())[0] == 0, 30)
 
     exit_, said = fab(operator, "cluster.refresh-node", "pve03", "--yes")
 
@@ -219,8 +198,8 @@ def test_the_old_configuration_comes_back_on_all_nodes_when_nobody_is_there_any_
     play(changed, stage, arm, write)
     changed.skew("pve02", -3600.0)
     try:
-        assert eventually(lambda: not quorate(changed), 30)
-        assert eventually(lambda: healed(changed, edit.version + 1), COMES_BACK), (state(changed), left_behind(changed))
+        assert wait_until(lambda: not quorate(changed), 30)
+        assert wait_until(lambda: healed(changed, edit.version + 1), COMES_BACK), (state(changed), left_behind(changed))
     finally:
         changed.skew("pve02", 0.0)
 
@@ -232,8 +211,8 @@ def test_it_comes_back_everywhere_where_one_node_alone_was_cut_off(changed: Lab,
     play(changed, stage, arm, write)
     reload_the_rest(changed, edit.version)
 
-    assert eventually(lambda: "Nodes:            2" in text(changed, "pve01", "corosync-quorumtool", "-s"), 30)
-    assert eventually(lambda: healed(changed, edit.version + 1), COMES_BACK), (state(changed), left_behind(changed))
+    assert wait_until(lambda: "Nodes:            2" in text(changed, "pve01", "corosync-quorumtool", "-s"), 30)
+    assert wait_until(lambda: healed(changed, edit.version + 1), COMES_BACK), (state(changed), left_behind(changed))
 
 
 def test_it_comes_back_after_a_reboot(changed: Lab, operator: Operator) -> None:
@@ -244,7 +223,7 @@ def test_it_comes_back_after_a_reboot(changed: Lab, operator: Operator) -> None:
     changed.kill("pve02")
     changed.start("pve02")
 
-    assert eventually(lambda: healed(changed, edit.version + 1), COMES_BACK), (state(changed), left_behind(changed))
+    assert wait_until(lambda: healed(changed, edit.version + 1), COMES_BACK), (state(changed), left_behind(changed))
 
 
 @pytest.mark.parametrize("cancelled", [(), ("pve03",)])
@@ -261,7 +240,7 @@ def test_a_fallback_that_finds_the_cluster_whole_changes_nothing(
     for name in cancelled:
         changed.exec(name, list(fallback.cancel(name).argv), timeout=60)
 
-    assert eventually(lambda: left_behind(changed) == [], COMES_BACK)
+    assert wait_until(lambda: left_behind(changed) == [], COMES_BACK)
     assert state(changed) == [(before[0][0] + 1,) * 3] * 3
 
 
@@ -277,6 +256,6 @@ def test_it_comes_back_everywhere_where_a_link_fails_once_one_node_has_given_its
     changed.exec("pve03", list(fallback.cancel("pve03").argv), timeout=60)
     changed.cut("pve02", link=1)
     try:
-        assert eventually(lambda: healed(changed, edit.version + 1), COMES_BACK), (state(changed), left_behind(changed))
+        assert wait_until(lambda: healed(changed, edit.version + 1), COMES_BACK), (state(changed), left_behind(changed))
     finally:
         changed.heal("pve02", link=1)

@@ -3,45 +3,16 @@
 from __future__ import annotations
 
 import os
-import shutil
 import tomllib
-from pathlib import Path
 
 import pytest
 
 from lab.client import Lab
-from tests.system.conftest import Operator
+from tests.support.scenarios.lab_discover import NODES, Newcomer, newcomer
+
+__all__ = ["newcomer"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
-
-NODES = ("pve01", "pve02", "pve03")
-
-
-class Newcomer(Operator):
-    """Somebody without a hosts.toml, whose ``~/.ssh/config`` has the nodes."""
-
-    def discover(self, address: str, *options: str) -> dict[str, object]:
-        """Run it, and return its document."""
-        path = f"{self.hosts.parents[1]}/bin:{os.environ['PATH']}"
-        ran = self.fab("cluster.discover", address, "--json", *options, PATH=path)
-        assert ran.out, ran.err
-        return ran.document | {"exit": ran.exit}
-
-
-@pytest.fixture
-def newcomer(lab: Lab, operator: Operator, tmp_path: Path) -> Newcomer:
-    """The real ssh reads the settings of the user by whom the tests run: it is handed others."""
-    listed = tomllib.loads(lab.hosts_toml.read_text())["clusters"]["lab"]["nodes"]
-    settings = []
-    for name in NODES:
-        host, _, port = listed[name]["address"].partition(":")
-        settings.append(f"Host {name}\n  HostName {host}\n  Port {port}\n  IdentityFile {lab.identity}\n")
-    (tmp_path / "config").write_text("".join(settings))
-    program = tmp_path / "bin/ssh"
-    program.parent.mkdir()
-    program.write_text(f'#!/bin/sh\nexec {shutil.which("ssh")} -F {tmp_path}/config "$@"\n')
-    program.chmod(0o755)
-    return Newcomer(tmp_path / "new/hosts.toml")
 
 
 def test_from_one_login_to_the_first_status(newcomer: Newcomer) -> None:

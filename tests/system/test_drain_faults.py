@@ -11,18 +11,18 @@ import pytest
 
 from lab.client import Lab
 from tests.support.changing import Changing, resume, standing_still
-from tests.support.corosync_lab import eventually, sh
+from tests.support.corosync_lab import sh
 from tests.support.labs import replace_later
+from tests.support.scenarios.lab_drain_faults import SPARE
+from tests.support.scenarios.lab_ha import RESOURCES, Ha, ha, is_well, lab_cluster, read
+from tests.support.scenarios.lab_maintenance import NODE, SETTLES, running
+from tests.support.waiting import wait_until
 from tests.system.conftest import Operator
-from tests.system.test_ha import RESOURCES, Ha, ha, is_well, lab_cluster, read
-from tests.system.test_maintenance import NODE, SETTLES, running
 
 __all__ = ["ha", "lab_cluster"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
 
-SPARE = "pve02"
-"""Its two machines are off: 101 and 104."""
 MANY = "pve01"
 """Two machines run there, both under HA."""
 REFUSED = 3
@@ -38,7 +38,7 @@ def whole(lab: Lab, ha: Ha) -> Whole:
 
     def check(**rebooted: int) -> None:
         ha.until(is_well)
-        assert eventually(lambda: running(lab) == before, SETTLES), (running(lab), before)
+        assert wait_until(lambda: running(lab) == before, SETTLES), (running(lab), before)
         assert read(lab, RESOURCES) == resources
         assert {name: count - boots[name] for name, count in ha.boots().items() if count != boots[name]} == rebooted
 
@@ -89,7 +89,7 @@ def test_who_is_bound_to_the_node_keeps_everybody_there_until_it_may_be_shut_dow
         assert SPARE not in left.values()
 
         operator.change(tmp_path / "two", "node.undrain", SPARE)
-        assert eventually(lambda: running(lab) == before, SETTLES), (running(lab), before)
+        assert wait_until(lambda: running(lab) == before, SETTLES), (running(lab), before)
         ha.until(is_well)
     assert ha.boots() == boots
 
@@ -135,7 +135,7 @@ def test_a_node_that_does_not_come_back_keeps_the_next_one_up(
     event = rebooting.until_waiting("reboot/")
     lost = event["step"].partition("/")[2]
     other = ({SPARE, NODE} - {lost}).pop()
-    assert eventually(lambda: ha.boots()[lost] > boots[lost], 60)
+    assert wait_until(lambda: ha.boots()[lost] > boots[lost], 60)
     lab.kill(lost)
 
     rebooting.until_waiting("reboot/", why=f"{lost} is unreachable")
@@ -173,7 +173,7 @@ def test_nobody_is_moved_to_a_node_that_somebody_else_empties_meanwhile(
     rebooting.until_waiting("move/105", why=f"the CRM reports the state of {other} as maintenance")
 
     # HA may have begun to move its container before: that is a short stop.
-    assert eventually(lambda: running(lab).keys() == guests, SETTLES), running(lab)
+    assert wait_until(lambda: running(lab).keys() == guests, SETTLES), running(lab)
     assert running(lab)[105] == NODE
     assert ha.boots() == boots
 
@@ -194,7 +194,7 @@ def test_a_guest_that_ha_moves_between_plan_and_act_is_left_where_it_is(
     next(event for event in draining.events() if event["kind"] == "RunEvent")
     with standing_still(draining):
         assert sh(lab, MANY, f"ha-manager crm-command relocate ct:102 {SPARE}")[0] == 0
-        assert eventually(lambda: running(lab).get(102) == SPARE, SETTLES), running(lab)
+        assert wait_until(lambda: running(lab).get(102) == SPARE, SETTLES), running(lab)
     code, lines, err = draining.end()
 
     assert code == 0, (lines[-1:], err)

@@ -8,12 +8,13 @@ import pytest
 
 from lab.client import Lab
 from tests.support.changing import Changing
-from tests.support.corosync_lab import eventually, sh
+from tests.support.corosync_lab import sh
 from tests.support.labs import replace_later
+from tests.support.scenarios.lab_drain_faults import SPARE
+from tests.support.scenarios.lab_ha import RESOURCES, Ha, ha, is_well, lab_cluster, read
+from tests.support.scenarios.lab_maintenance import SETTLES, running
+from tests.support.waiting import wait_until
 from tests.system.conftest import Operator
-from tests.system.test_drain_faults import SPARE
-from tests.system.test_ha import RESOURCES, Ha, ha, is_well, lab_cluster, read
-from tests.system.test_maintenance import SETTLES, running
 
 __all__ = ["ha", "lab_cluster"]
 
@@ -66,7 +67,7 @@ def test_a_drain_fails_when_an_ha_container_ends_in_error(operator: Operator, la
         "pct create 130 local:vztmpl/debian.tar.zst --rootfs local-zfs:1 --hookscript local:snippets/hook",
         "ha-manager add ct:130 --state started",
     )
-    assert eventually(lambda: 130 in running(lab), SETTLES)
+    assert wait_until(lambda: 130 in running(lab), SETTLES)
     ha.until(is_well)
     # The plan sees the script on every node, but it is gone by the time HA starts the container.
     for node in ("pve01", "pve03"):

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
+from tests.support.waiting import wait_for_script
 from tests.system.conftest import Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
@@ -39,14 +40,6 @@ def out(lab: Lab, node: str, script: str) -> str:
     code, said, error = lab.exec(node, ["sh", "-c", script], timeout=90)
     assert code == 0, (script, error)
     return said.decode()
-
-
-def until(lab: Lab, node: str, script: str, seconds: float = 90.0) -> str:
-    end = time.monotonic() + seconds
-    while (ran := lab.exec(node, ["sh", "-c", script], timeout=60))[0]:
-        assert time.monotonic() < end, (script, ran)
-        time.sleep(0.5)
-    return ran[1].decode()
 
 
 def content(dataset: str) -> str:
@@ -84,7 +77,7 @@ def six_guests(lab: Lab) -> Iterator[Lab]:
         mine = [vmid for vmid in LOST if node == "pve02"] + [vmid for vmid, (home, _) in OTHERS.items() if home == node]
         assert lab.exec(node, ["sh", "-c", WRITER, "write", *map(disk, mine)])[0] == 0
         # What is copied before its first word holds nothing.
-        until(lab, node, " && ".join(f"head -c 20 {disk(vmid)} | grep -q ." for vmid in mine))
+        wait_for_script(lab, node, " && ".join(f"head -c 20 {disk(vmid)} | grep -q ." for vmid in mine))
     yield lab
     lab.restore()
     for node in lab.names:
@@ -110,11 +103,11 @@ def test_a_node_dies_and_comes_back_and_nothing_is_lost_but_what_was_said(
 ) -> None:
     lab, state = six_guests, {"PVEFLEET_STATE": str(tmp_path)}
     for vmid in (*LOST, *OTHERS):
-        until(lab, OTHERS.get(vmid, ("pve02",))[0], f"pvesr run --id {vmid}-0")
+        wait_for_script(lab, OTHERS.get(vmid, ("pve02",))[0], f"pvesr run --id {vmid}-0")
     time.sleep(5)
     lab.kill("pve02")
 
-    until(lab, "pve01", "corosync-quorumtool -s | grep -q 'Total votes: *2'")
+    wait_for_script(lab, "pve01", "corosync-quorumtool -s | grep -q 'Total votes: *2'")
     plan = operator.fab("guest.failover", "--lost", "pve02", "--plan", "--json", **state)
     assert plan.exit == 0, plan.out
     rows = {one["guest"]: one for one in plan.document["guests"]}
@@ -132,7 +125,7 @@ def test_a_node_dies_and_comes_back_and_nothing_is_lost_but_what_was_said(
     copies = {vmid: written(lab, node, disk(vmid)) for vmid, node in LOST.items()}
     lab.start("pve02")
     # The service that starts guests with their node has run since this boot, and is over.
-    until(lab, "pve02", "test -e /run/pvelab/units/pve-guests.service && ! systemctl -q is-active pve-guests")
+    wait_for_script(lab, "pve02", "test -e /run/pvelab/units/pve-guests.service && ! systemctl -q is-active pve-guests")
     assert out(lab, "pve02", "qm list; pct list") == "", "nothing of it starts there"
     last = {vmid: written(lab, "pve02", disk(vmid)) for vmid in LOST}
     for vmid, row in rows.items():
@@ -162,7 +155,7 @@ def test_a_node_dies_and_comes_back_and_nothing_is_lost_but_what_was_said(
     for vmid, (home, copy) in OTHERS.items():
         before = written(lab, home, disk(vmid))
         assert before > max(last.values()), "it has written all the time"
-        until(lab, home, f"pvesr run --id {vmid}-0")
+        wait_for_script(lab, home, f"pvesr run --id {vmid}-0")
         assert written(lab, copy, disk(vmid)) >= before
 
 
@@ -208,7 +201,7 @@ def test_a_dead_node_that_is_not_dead_keeps_its_guests(operator: Operator, lab: 
     """Whatever is stated about it: its guests still run."""
     ALIVE[how](lab)
     if how in ("cut off from everybody", "frozen"):
-        until(lab, "pve01", "corosync-quorumtool -s | grep -q 'Total votes: *2'")
+        wait_for_script(lab, "pve01", "corosync-quorumtool -s | grep -q 'Total votes: *2'")
 
     ran = operator.fab(
         "guest.failover",

@@ -19,15 +19,15 @@ from tests.support.changing import Changing, resume, standing_still
 from tests.support.corosync_lab import (
     be_left_alone,
     conf,
-    eventually,
     fall_asleep,
     left_behind,
     state,
     text,
 )
+from tests.support.scenarios.lab_corosync_changes import changed, operator
 from tests.support.strikes import FAULTS, GOES_ON, STOPS, ended
+from tests.support.waiting import wait_until
 from tests.system.conftest import Operator, tidy, well
-from tests.system.test_corosync_changes import changed, operator
 
 __all__ = ["changed", "operator"]
 
@@ -139,10 +139,10 @@ def test_it_ends_with_its_code_and_goes_on_once_the_fault_is_gone(
     code, report = struck(changed, operator, tmp_path / "one", change, fault)
 
     assert code in ENDS.get((change, fault), STOPS), report["steps"]
-    assert eventually(lambda: not any(text(changed, node, "nft", "list", "tables") for node in changed.names), GOES_ON)
+    assert wait_until(lambda: not any(text(changed, node, "nft", "list", "tables") for node in changed.names), GOES_ON)
     if code:
         assert report["state"] in ("stopped", "stuck")
-        assert eventually(lambda: resume(operator.hosts, tmp_path / "two", report["id"])[0] == 0, GOES_ON)
+        assert wait_until(lambda: resume(operator.hosts, tmp_path / "two", report["id"])[0] == 0, GOES_ON)
     assert well(operator, changed)
     assert len(set(state(changed))) == 1
     assert left_behind(changed) == []

@@ -9,11 +9,12 @@ import pytest
 
 from lab.client import Lab
 from tests.support.changing import Changing, resume, standing_still
-from tests.support.corosync_lab import conf, eventually, left_behind, quorate, state, text, unversioned
+from tests.support.corosync_lab import conf, left_behind, quorate, state, text, unversioned
 from tests.support.killed_changes import CHANGES as EDITED
+from tests.support.scenarios.lab_corosync_changes import changed, operator
 from tests.support.strikes import FAULTS, STOPS, ended
+from tests.support.waiting import wait_until
 from tests.system.conftest import Operator, tidy, well
-from tests.system.test_corosync_changes import changed, operator
 
 __all__ = ["changed", "operator"]
 
@@ -78,7 +79,7 @@ def test_an_edit_ends_in_one_configuration_whatever_strikes_a_node(
         heal(changed, "pve02")
     assert code in codes, (lines[-1]["steps"], err)
 
-    assert eventually(lambda: len(set(state(changed))) == 1 and quorate(changed), COMES_BACK), state(changed)
+    assert wait_until(lambda: len(set(state(changed))) == 1 and quorate(changed), COMES_BACK), state(changed)
     assert well(operator, changed, but_for_run=run)
     back = code != 0 and ended(operator.hosts, tmp_path, run) == "undone"
     # Short of a node that cannot come back by itself, a setting that was being written is in place in the end.

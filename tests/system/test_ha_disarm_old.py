@@ -14,9 +14,9 @@ import pytest
 from lab.client import Lab
 from tests.support.changing import Changing
 from tests.support.labs import everywhere
+from tests.support.scenarios.lab_ha import Ha, ha, is_well
+from tests.support.scenarios.lab_ha_releases import lab_cluster, release
 from tests.system.conftest import Operator
-from tests.system.test_ha import Ha, ha, is_well
-from tests.system.test_ha_releases import lab_cluster, release
 
 __all__ = ["ha", "lab_cluster", "release"]
 

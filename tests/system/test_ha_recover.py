@@ -2,34 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from lab.client import Lab
+from tests.support.scenarios.lab_ha_recover import Fab, fab
 from tests.support.waiting import last_of
-from tests.system.conftest import Operator, Ran
+from tests.system.conftest import Operator
+
+__all__ = ["fab"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
-Fab = Callable[..., Ran]
 LOCK = 'text=$(cat /etc/pve/lxc/105.conf) && printf "%s\\nlock: backup\\n" "$text" >/etc/pve/lxc/105.conf'
 """As a backup leaves it that was killed. The guest has no snapshots, which would stand last."""
 SETTLE_SECONDS = 240.0
 """A dead node is fenced after two to three minutes."""
-
-
-@pytest.fixture
-def fab(operator: Operator, tmp_path: Path) -> Fab:
-    """Run ``fab``, and see how it ends."""
-
-    def run(*argv: str, code: int = 0) -> Ran:
-        ran = operator.fab(*argv, PVEFLEET_STATE=str(tmp_path / "state"))
-        assert ran.exit == code, (argv, ran.out, ran.err)
-        return ran
-
-    return run
 
 
 def wait_for(operator: Operator, state: str) -> None:

@@ -8,29 +8,21 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from tests.support.corosync_lab import eventually, sh
+from tests.support.corosync_lab import sh
+from tests.support.scenarios.lab_ha import RESOURCES, Ha, ha, is_well, read
+from tests.support.scenarios.lab_ha_recover import Fab, fab
+from tests.support.scenarios.lab_ha_releases import lab_cluster, release
+from tests.support.scenarios.lab_maintenance import NODE, SETTLES, running
+from tests.support.waiting import wait_until
 from tests.system import test_ha_recover as recovering
 from tests.system import test_maintenance as maintenance
 from tests.system import test_site_power as site
 from tests.system import test_update as updates
 from tests.system.conftest import Operator
-from tests.system.test_ha import RESOURCES, Ha, ha, is_well, lab_with_ha, read
-from tests.system.test_ha_recover import Fab, fab
-from tests.system.test_maintenance import NODE, SETTLES, running
 
-__all__ = ["fab", "ha"]
+__all__ = ["fab", "ha", "lab_cluster", "release"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
-
-
-@pytest.fixture(scope="module", params=["8", "9.0", "mixed"])
-def release(request: pytest.FixtureRequest) -> str:
-    return str(request.param)
-
-
-@pytest.fixture
-def lab_cluster(release: str, tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    return lab_with_ha(tmp_path_factory, release)
 
 
 @pytest.fixture
@@ -70,9 +62,9 @@ def test_where_guests_run_is_written_as_the_release_has_it(lab: Lab, fab: Fab, r
     answers.write_text('guests = "105"\nprefer = ["pve01"]\n')
 
     fab("ha.wizard", "--answers", str(answers), "--yes")
-    assert eventually(lambda: running(lab).get(105) == "pve01", SETTLES), running(lab)
+    assert wait_until(lambda: running(lab).get(105) == "pve01", SETTLES), running(lab)
     fab(f"ha.set-{noun}", "prefer-105", "--prefer", NODE, "--yes")
-    assert eventually(lambda: running(lab).get(105) == NODE, SETTLES), running(lab)
+    assert wait_until(lambda: running(lab).get(105) == NODE, SETTLES), running(lab)
     fab(f"ha.remove-{noun}", "prefer-105", "--yes")
     fab("ha.remove", "105", "--yes")
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
+from tests.support.scenarios.lab_ha import lab_cluster
 from tests.system.conftest import Operator, Ran
-from tests.system.test_ha import lab_cluster
 
 __all__ = ["lab_cluster"]
 

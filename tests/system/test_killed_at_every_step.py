@@ -15,8 +15,8 @@ import pytest
 from lab.client import Lab
 from tests.support.corosync_lab import world
 from tests.support.killed_changes import CHANGES, EDITS, Point, points, taken_up, undisturbed
+from tests.support.scenarios.lab_corosync_changes import changed, operator
 from tests.system.conftest import Operator, tidy, well
-from tests.system.test_corosync_changes import changed, operator
 
 __all__ = ["changed", "operator"]
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -10,25 +9,14 @@ import pytest
 from lab.client import Lab
 from tests.support.bystander import bystander
 from tests.support.changing import Changing
-from tests.support.corosync_lab import eventually
+from tests.support.scenarios.lab_ha import Ha, ha, is_well, lab_cluster
+from tests.support.scenarios.lab_maintenance import NODE, SETTLES, running
+from tests.support.waiting import wait_until
 from tests.system.conftest import Operator
-from tests.system.test_ha import Ha, ha, is_well, lab_cluster
 
 __all__ = ["ha", "lab_cluster"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
-
-NODE = "pve03"
-"""It has a container that is under HA, and one that is not."""
-SETTLES = 90.0
-_RUNNING = "qm list | awk '$3 == \"running\" {print $1}'; pct list | awk '$2 == \"running\" {print $1}'"
-
-
-def running(lab: Lab, nodes: Sequence[str] = ()) -> dict[int, str]:
-    """Where each guest runs, on these nodes or on all."""
-    names = nodes or lab.names
-    said = {name: lab.exec(name, ["sh", "-c", _RUNNING])[1].decode().split() for name in names}
-    return {int(vmid): name for name, vmids in said.items() for vmid in vmids}
 
 
 @pytest.mark.story("node.drain", "node.undrain")
@@ -52,7 +40,7 @@ def test_everybody_leaves_as_foretold_and_comes_back(operator: Operator, lab: La
     operator.change(tmp_path / "two", "node.undrain", NODE)
 
     ha.until(is_well)
-    assert eventually(lambda: running(lab) == before, SETTLES), (running(lab), before)
+    assert wait_until(lambda: running(lab) == before, SETTLES), (running(lab), before)
 
 
 @pytest.mark.story("node.reboot")
@@ -65,7 +53,7 @@ def test_a_node_reboots_without_its_guests(operator: Operator, lab: Lab, ha: Ha,
     assert lost == []
     assert ha.boots() == boots | {NODE: boots[NODE] + 1}
     ha.until(is_well)
-    assert eventually(lambda: running(lab) == before, SETTLES), (running(lab), before)
+    assert wait_until(lambda: running(lab) == before, SETTLES), (running(lab), before)
 
 
 @pytest.mark.story("node.shutdown", "ha.maintenance")
@@ -78,13 +66,13 @@ def test_a_node_is_switched_off_and_has_its_guests_back_later(
 
     others = [name for name in lab.names if name != NODE]
     assert running(lab, others).keys() == before.keys()
-    assert eventually(lambda: {one["name"]: one["state"] for one in lab.status()["nodes"]}[NODE] == "off", 30)
+    assert wait_until(lambda: {one["name"]: one["state"] for one in lab.status()["nodes"]}[NODE] == "off", 30)
 
     lab.start(NODE)
     lab.settle()
     operator.change(tmp_path, "ha.maintenance", NODE, "off")
     ha.until(is_well)
-    assert eventually(lambda: running(lab) == before, SETTLES), (running(lab), before)
+    assert wait_until(lambda: running(lab) == before, SETTLES), (running(lab), before)
 
 
 @pytest.mark.story("ha.migrate", "ha.relocate")

@@ -11,9 +11,9 @@ from lab import scenes
 from lab.client import Lab
 from tests.support.ceph_lab import state, without_ceph
 from tests.support.changing import Changing
+from tests.support.scenarios.lab_ha import Ha, ha, is_well, lab_cluster
+from tests.support.scenarios.lab_maintenance import NODE
 from tests.system.conftest import Operator
-from tests.system.test_ha import Ha, ha, is_well, lab_cluster
-from tests.system.test_maintenance import NODE
 
 __all__ = ["ha", "lab_cluster"]
 

@@ -8,10 +8,10 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
-from tests.support.corosync_lab import eventually
+from tests.support.scenarios.lab_ha import Ha, ha, is_well, lab_cluster
+from tests.support.scenarios.lab_maintenance import NODE, SETTLES, running
+from tests.support.waiting import wait_until
 from tests.system.conftest import Operator
-from tests.system.test_ha import Ha, ha, is_well, lab_cluster
-from tests.system.test_maintenance import NODE, SETTLES, running
 
 __all__ = ["ha", "lab_cluster"]
 
@@ -31,7 +31,7 @@ def test_all_that_run_on_a_node_move_by_one_command_and_back(
 
     operator.change(tmp_path / "two", "guest.migrate", ",".join(leaving), NODE)
     ha.until(is_well)
-    assert eventually(lambda: running(lab) == before, SETTLES), (running(lab), before)
+    assert wait_until(lambda: running(lab) == before, SETTLES), (running(lab), before)
 
 
 def test_a_node_with_guests_leaves_the_cluster_and_nobody_goes_with_it(tmp_path: Path) -> None:
@@ -49,6 +49,6 @@ def test_a_node_with_guests_leaves_the_cluster_and_nobody_goes_with_it(tmp_path:
         assert lab.bmc(NODE) == "off"
         assert running(lab, others).keys() == before.keys()
         said = ["cat", "/etc/pve/ha/manager_status"]
-        assert eventually(lambda: b'"maintenance"' not in lab.exec(others[0], said)[1], SETTLES), "HA waits for it"
+        assert wait_until(lambda: b'"maintenance"' not in lab.exec(others[0], said)[1], SETTLES), "HA waits for it"
     finally:
         lab.down()

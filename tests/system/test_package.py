@@ -13,7 +13,7 @@ from lab.launch import free_block
 from lab.rootfs import cache_dir
 from tests.support.labs import end
 from tests.support.package import ROOT, empty_environment, pip, wheel
-from tests.system.test_discover import newcomer
+from tests.support.scenarios.lab_discover import newcomer
 
 __all__ = ["newcomer"]
 

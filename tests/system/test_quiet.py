@@ -12,8 +12,8 @@ from lab.launch import free_block
 from tests.lab.pve.holding import Shell
 from tests.support.changing import Changing
 from tests.support.labs import everywhere, shared
+from tests.support.scenarios.lab_check import TRUE_OF_THE_MACHINE
 from tests.system.conftest import FIRST_BLOCK, Operator, Ran
-from tests.system.test_check import TRUE_OF_THE_MACHINE
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
 

@@ -14,8 +14,8 @@ import pytest
 
 from lab.client import Lab
 from tests.support.changing import ROOT, Changing
+from tests.support.scenarios.lab_ha import Ha, ha, is_well, lab_cluster
 from tests.system.conftest import Operator, Ran
-from tests.system.test_ha import Ha, ha, is_well, lab_cluster
 
 __all__ = ["ha", "lab_cluster"]
 

@@ -8,10 +8,10 @@ import pytest
 
 from lab.client import Lab
 from tests.support.changing import Changing
-from tests.support.corosync_lab import eventually
+from tests.support.scenarios.lab_ha import Ha, ha, is_well, lab_cluster
+from tests.support.scenarios.lab_maintenance import SETTLES, running
+from tests.support.waiting import wait_until
 from tests.system.conftest import Operator
-from tests.system.test_ha import Ha, ha, is_well, lab_cluster
-from tests.system.test_maintenance import SETTLES, running
 
 __all__ = ["ha", "lab_cluster"]
 
@@ -28,7 +28,7 @@ def test_a_site_goes_off_and_comes_back(operator: Operator, lab: Lab, ha: Ha, tm
 
     operator.change(tmp_path / "one", "cluster.shutdown", "--confirm", "lab")
 
-    assert eventually(lambda: is_dark(lab), 30)
+    assert wait_until(lambda: is_dark(lab), 30)
     assert ha.boots() == boots, "no watchdog has reset a node on the way"
 
     for name in lab.names:
@@ -38,14 +38,14 @@ def test_a_site_goes_off_and_comes_back(operator: Operator, lab: Lab, ha: Ha, tm
     operator.change(tmp_path / "two", "cluster.start")
 
     ha.until(is_well)
-    assert eventually(lambda: running(lab) == before, SETTLES), (running(lab), before)
+    assert wait_until(lambda: running(lab) == before, SETTLES), (running(lab), before)
 
 
 def test_a_start_waits_for_the_nodes(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
     """Begun while all is dark, killed as soon as guests are started, and gone on with by another machine."""
     before = running(lab)
     operator.change(tmp_path / "one", "cluster.shutdown", "--confirm", "lab")
-    assert eventually(lambda: is_dark(lab), 30)
+    assert wait_until(lambda: is_dark(lab), 30)
 
     start = Changing(operator.hosts, tmp_path / "two", "cluster.start", "--yes")
     for name in lab.names:
@@ -56,4 +56,4 @@ def test_a_start_waits_for_the_nodes(operator: Operator, lab: Lab, ha: Ha, tmp_p
     operator.change(tmp_path / "three", "run.resume")
 
     ha.until(is_well)
-    assert eventually(lambda: running(lab) == before, SETTLES), (running(lab), before)
+    assert wait_until(lambda: running(lab) == before, SETTLES), (running(lab), before)

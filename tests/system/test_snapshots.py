@@ -12,55 +12,18 @@ import pytest
 
 from lab.client import Lab
 from tests.support.changing import Changing, resume
+from tests.support.scenarios.lab_snapshots import KILL, SEND, guests, names, slow, tidy
 from tests.system.conftest import Operator, Ran
 
+__all__ = ["slow", "tidy"]
+
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
-
-# The sample guests' own snapshots stay: other tests look at them.
-TIDY = """\
-for path in /etc/pve/local/qemu-server/*.conf /etc/pve/local/lxc/*.conf; do
-  id=$(basename "$path" .conf) program=pct
-  case $path in *qemu*) program=qm ;; esac
-  for name in $(sed -n 's/^\\[\\([a-z][a-z0-9-]*\\)\\]$/\\1/p' "$path"); do
-    case $name in base | pre-upgrade | before-update | after-update) continue ;; esac
-    ! grep -q '^lock:' "$path" || $program unlock "$id"
-    $program delsnapshot "$id" "$name" --force 1
-  done
-done
-"""
-
-
-@pytest.fixture(autouse=True)
-def tidy(lab: Lab) -> Iterator[None]:
-    """Leave the sample guests as they were, and every task as fast as it can be."""
-    yield
-    for name in lab.names:
-        lab.exec(name, ["sh", "-c", f"rm -f /etc/pvelab/durations.json\n{TIDY}"])
-
-
-def guests(ran: Ran) -> dict[int, dict[str, Any]]:
-    return {row["vmid"]: row for row in ran.document["guests"]}
 
 
 def report(ran: Ran) -> dict[str, Any]:
     """The last line of a change with ``--json``."""
     last: dict[str, Any] = json.loads(ran.out.splitlines()[-1])
     return last
-
-
-def names(operator: Operator, vmid: int) -> list[str]:
-    ran = operator.fab("snapshot.list", "--guests", str(vmid), "--json")
-    assert ran.exit == 0, ran.out
-    return [one["name"] for one in guests(ran)[vmid]["snapshots"]]
-
-
-@pytest.fixture
-def slow(lab: Lab) -> None:
-    """Tasks of snapshots take two seconds."""
-    kinds = ("qmsnapshot", "vzsnapshot", "qmdelsnapshot", "vzdelsnapshot")
-    for name in lab.names:
-        text = json.dumps(dict.fromkeys(kinds, 2.0))
-        lab.exec(name, ["sh", "-c", 'echo "$1" >/etc/pvelab/durations.json', "sh", text])
 
 
 @pytest.mark.story("snapshot.create", "snapshot.prune", "snapshot.delete", "snapshot.rollback")
@@ -104,15 +67,6 @@ def test_killed_in_the_middle_everything_that_was_begun_is_whole(operator: Opera
     found = guests(operator.fab("snapshot.list", "--json"))
     assert all(any(one["name"] == "cut" and not one["snapstate"] for one in row["snapshots"]) for row in found.values())
     assert all(not row["lock"] for row in found.values())
-
-
-KILL = """\
-until grep -q 'snapstate: prepare' /etc/pve/local/qemu-server/100.conf; do sleep 0.05; done
-pid=$(sed -n '1s/^UPID:[^:]*:\\([0-9A-F]*\\):.*/\\1/p' /var/log/pve/tasks/active)
-kill -9 "$((0x$pid))"
-rm /etc/pvelab/durations.json
-"""
-"""Kills the task that takes a snapshot of guest 100, in the middle."""
 
 
 @pytest.mark.story("snapshot.unlock")
@@ -200,14 +154,6 @@ def test_nothing_is_stopped_for_a_rollback_that_cannot_be(operator: Operator, la
     shut = 'until [ "$(stat -c %A /etc/pve/local)" = lr-xr-xr-x ]; do sleep 0.1; done'
     assert lab.exec("pve01", ["sh", "-c", shut])[0] == 0
     refused("SNT-E-0022")
-
-
-SEND = """\
-echo '{"zfs-send": '"$1"'}' >/etc/pvelab/durations.json
-shift
-"$@" >/dev/null 2>&1 </dev/null & echo $! >/run/sending
-sleep 1
-"""
 
 
 def test_a_run_of_replication_is_waited_for(operator: Operator, lab: Lab, tmp_path: Path) -> None:

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from lab.client import Lab
+from tests.support.scenarios.lab_snapshots import SEND, tidy
 from tests.system.conftest import Operator
-from tests.system.test_snapshots import SEND, tidy
 
 __all__ = ["tidy"]
 

@@ -8,9 +8,9 @@ import pytest
 
 from lab.client import Lab
 from tests.support.changing import Changing, resume
+from tests.support.scenarios.lab_nightly_snapshots import BACKUP
+from tests.support.scenarios.lab_snapshots import KILL, guests, names, slow, tidy
 from tests.system.conftest import Operator
-from tests.system.test_nightly_snapshots import BACKUP
-from tests.system.test_snapshots import KILL, guests, names, slow, tidy
 
 __all__ = ["slow", "tidy"]
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from lab.client import Lab
+from tests.support.scenarios.lab_ha import Ha, ha, lab_cluster
 from tests.system.conftest import Operator
-from tests.system.test_ha import Ha, ha, lab_cluster
 
 __all__ = ["ha", "lab_cluster"]
 

@@ -8,10 +8,10 @@ import pytest
 
 from lab.client import Lab
 from tests.support.changing import Changing
-from tests.support.corosync_lab import eventually
+from tests.support.scenarios.lab_ha import Ha, ha, is_well, lab_cluster
+from tests.support.scenarios.lab_maintenance import NODE, SETTLES, running
+from tests.support.waiting import wait_until
 from tests.system.conftest import Operator
-from tests.system.test_ha import Ha, ha, is_well, lab_cluster
-from tests.system.test_maintenance import NODE, SETTLES, running
 
 __all__ = ["ha", "lab_cluster"]
 
@@ -45,7 +45,7 @@ def test_a_node_is_upgraded_and_rebooted(operator: Operator, lab: Lab, ha: Ha, t
     assert ha.boots() == boots | {NODE: boots[NODE] + 1}
     assert said(lab, NODE, "apt-get -s dist-upgrade | grep upgraded,").startswith("0 upgraded")
     ha.until(is_well)
-    assert eventually(lambda: running(lab) == before, SETTLES), (running(lab), before)
+    assert wait_until(lambda: running(lab) == before, SETTLES), (running(lab), before)
     # All nodes share the kernel of this machine: the new one waits for ever.
     status = operator.fab("cluster.status", "--json")
     assert ("RBT-I-0001", NODE) in status.findings
@@ -93,4 +93,4 @@ def test_a_dpkg_that_was_killed_is_mended_and_the_run_goes_on(
     assert code == 0, (lines[-1:], err)
     assert ha.boots() == boots | {NODE: boots[NODE] + 1}
     ha.until(is_well)
-    assert eventually(lambda: running(lab) == before, SETTLES), (running(lab), before)
+    assert wait_until(lambda: running(lab) == before, SETTLES), (running(lab), before)

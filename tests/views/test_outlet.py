@@ -20,8 +20,8 @@ import pytest
 from pvefleet.cluster.run import RunEvent, RunState, ShownRun
 from pvefleet.views.outlet import Outlet, outlet, uninterrupted
 from pvefleet.views.progress import progress
-from tests.snapshots.test_rollback_guest import RUN
 from tests.support.presented import present
+from tests.support.scenarios.snapshots_rollback_guest import RUN
 from tests.support.swept import moments
 from tests.support.told_run import UNDISTURBED, told_run
 

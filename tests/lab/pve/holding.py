@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from lab.client import Lab
+from tests.support.waiting import last_of
 
 CAPTURES = Path(__file__).parent / "fixtures"
 MASKS = [
@@ -60,13 +61,9 @@ class Shell:
 
     def until(self, node: str, script: str, *, seconds: float = 30.0) -> str:
         """Its output once it succeeds."""
-        end = time.monotonic() + seconds
-        while True:
-            code, out, err = self.run(node, script)
-            if code == 0:
-                return out
-            assert time.monotonic() < end, f"{script} never succeeded on {node}: {err}"
-            time.sleep(0.1)
+        code, out, err = last_of(lambda: self.run(node, script), lambda ran: ran[0] == 0, seconds, min_pause=0.1)
+        assert code == 0, f"{script} never succeeded on {node}: {err}"
+        return out
 
 
 def shape(text: str) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -11,6 +10,7 @@ from lab.client import Lab
 from lab.launch import free_block
 from tests.lab.pve.holding import Shell
 from tests.support.labs import shared
+from tests.support.waiting import last_of
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
@@ -40,10 +40,7 @@ class Ha:
         return {row["name"]: row["boots"] for row in self.lab.status()["nodes"]}
 
     def until(self, true: Callable[[], bool], *, seconds: float) -> None:
-        end = time.monotonic() + seconds
-        while not true():
-            assert time.monotonic() < end, self.lab.status()
-            time.sleep(0.2)
+        assert last_of(true, bool, seconds, min_pause=0.2), self.lab.status()
 
     def place(self, sid: str, node: str = "pve01") -> str:
         line = next(line for line in self.status(node).splitlines() if line.startswith(f"service {sid} "))

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from tests.lab.pve.holding import Capture, Shell, here
-from tests.lab.pve.test_replication_lab import entry, hold, machine, masked, nodes, synced
+from tests.support.scenarios.lab_pve_replication import entry, hold, machine, masked, nodes, synced
 
 __all__ = ["nodes"]
 

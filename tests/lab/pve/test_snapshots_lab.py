@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.lab.pve.holding import Shell
-from tests.lab.pve.test_replication_lab import machine, nodes, snapshots
+from tests.support.scenarios.lab_pve_replication import machine, nodes, snapshots
 
 __all__ = ["nodes"]
 

@@ -1,0 +1,37 @@
+"""Setup and helpers that tests/snapshots/test_apply_snapshots.py shares with other tests."""
+
+from __future__ import annotations
+
+from pvefleet.snapshots.apply_snapshots import ApplySnapshots
+from pvefleet.snapshots.create_snapshots import CreateSnapshots
+from pvefleet.snapshots.delete_snapshots import PruneSnapshots
+from pvefleet.snapshots.retention import Keep
+from pvefleet.snapshots.snapshot_removal import Series
+from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld
+from tests.support.world import NOW
+
+NEXT = "auto-daily-20261121-032104"
+OLD = [f"auto-daily-202611{day}-030000" for day in (17, 18, 19)]
+APPLY = ApplySnapshots(
+    CreateSnapshots("@all", NEXT),
+    PruneSnapshots(guests="@all", series=Series("daily"), keep=Keep(last=3), now=int(NOW), coming=NEXT),
+)
+
+
+def world() -> SnapshotWorld:
+    """Two machines with three daily snapshots each, and one that is new."""
+    made = SnapshotWorld()
+    for vmid in (100, 101, 102):
+        made.vm(vmid, f"pve{vmid - 99:02d}")
+        conf = made.conf(vmid)
+        if vmid != 102:
+            conf.snapshots |= {name: {"snaptime": str(int(NOW) - 86400 * (4 - at))} for at, name in enumerate(OLD)}
+        made.write(vmid, conf)
+    return made
+
+
+def left(stage: SnapshotStage) -> dict[int, list[str]]:
+    return {vmid: sorted(stage.guests.snapshots(vmid)) for vmid in (100, 101, 102)}
+
+
+DONE = {100: [*OLD[1:], NEXT], 101: [*OLD[1:], NEXT], 102: [NEXT]}

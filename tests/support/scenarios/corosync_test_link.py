@@ -1,0 +1,114 @@
+"""Setup and helpers that tests/corosync/test_test_link.py shares with other tests."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from pvefleet.cluster.run import RunReport
+from pvefleet.core.node import CommandResult
+from pvefleet.corosync.test_link import TestLink as LinkTest
+from pvefleet.engine import planning, runs
+from tests.support.conf_stage import ConfStage
+from tests.support.stage import Process
+from tests.support.world import World
+
+RUN = "20261121-032104-0001"
+NODE, LINK = "pve02", 1
+_NFT = """\
+#!/bin/sh
+table=$STAGE_NODE/table
+case "$1 ${2:-}" in
+"-f -") cat >/dev/null; : >"$table" ;;
+"list table") [ -e "$table" ] ;;
+"delete table") [ -e "$table" ] && rm "$table" ;;
+*) exit 2 ;;
+esac
+"""
+_SYSTEMD_RUN = """\
+#!/bin/sh
+units=$STAGE_NODE/units
+mkdir -p "$units"
+for word in "$@"; do
+  case $word in
+  --unit=*) unit=${word#--unit=} ;;
+  --on-active=*) seconds=${word#--on-active=} ;;
+  esac
+done
+echo "$seconds" >"$units/$unit.timer"
+"""
+
+
+def nothing(_stage: object, _name: str, _argv: list[str]) -> None:
+    """Native commands do nothing here beyond what the files show."""
+
+
+@dataclass
+class LinkStage(ConfStage):
+    """Nodes with packet filters and timers. ``cuts``: how often packets began to be dropped."""
+
+    cuts: int = 0
+    _timers: set[str] = field(default_factory=set)
+
+    def __post_init__(self) -> None:
+        """Add what a node filters and times with."""
+        ConfStage.__post_init__(self)
+        for name, text in (("nft", _NFT), ("systemd-run", _SYSTEMD_RUN)):
+            (self.root / "shims" / name).write_text(text)
+            (self.root / "shims" / name).chmod(0o755)
+
+    def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
+        """Run a script on a node; packets are dropped while its table is there."""
+        result = ConfStage.run_script(self, name, argv, text)
+        timer = self._timer(name)
+        if timer.exists() and name not in self._timers:
+            self._timers.add(name)
+            self.later(float(timer.read_text()), lambda: self._fire(name))
+        elif not timer.exists():
+            self._timers.discard(name)
+        self._filter(name)
+        return result
+
+    def _timer(self, name: str) -> Path:
+        return self.node(name) / "units" / "pvefleet-test-link.timer"
+
+    def _fire(self, name: str) -> None:
+        if name in self._timers:
+            self._timers.discard(name)
+            self._timer(name).unlink()
+            (self.node(name) / "table").unlink(missing_ok=True)
+            self._filter(name)
+            self.mirror((name,))
+
+    def _filter(self, name: str) -> None:
+        drops, place = (self.node(name) / "table").exists(), (name, LINK)
+        self.cuts += drops and place not in self.world.cut
+        self.world.cut.add(place) if drops else self.world.cut.discard(place)
+
+
+def staged(folder: Path) -> LinkStage:
+    return LinkStage(folder, World(3), nothing)
+
+
+def planned(process: Process) -> planning.Planned:
+    procedure = LinkTest(LINK, NODE)
+    return planning.plan(procedure, process.site().observe(procedure.reads), ())
+
+
+def start(process: Process) -> RunReport:
+    plan = planned(process)
+    assert plan.report.refusals == ()
+    return runs.start(plan, process.site(), RUN)
+
+
+BREAKS: dict[str, Callable[[LinkStage], object]] = {
+    "members_whole": lambda stage: stage.world["pve03"].overrides.update({"quorum": (124, "", "")}),
+    "links_whole": lambda stage: stage.world.cut.add(("pve03", 0)),
+    "ha_settled": lambda stage: [
+        node.overrides.update({"ha-files": (3, "", "cannot be read")}) for node in stage.world.nodes.values()
+    ],
+    "watchdogs_let": lambda stage: stage.world[NODE].overrides.update(
+        {"ha-watchdog": (0, "armed\nSoftware Watchdog\n", "")}
+    ),
+}

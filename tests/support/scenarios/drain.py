@@ -1,0 +1,33 @@
+"""Setup and helpers that tests/drain/test_drain.py shares with other tests."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from pvefleet.cluster.run import PlanReport, RunReport
+from pvefleet.engine import planning, runs
+from pvefleet.engine.acceptance import Accept
+from tests.support.drain_stage import DrainStage
+
+
+def plan(stage: DrainStage, procedure: Any, *accepts: Accept) -> PlanReport:
+    return planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), accepts).report
+
+
+def run(stage: DrainStage, procedure: Any, number: int = 1) -> RunReport:
+    process = stage.process(f"run{number}")
+    planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    assert planned.report.refusals == (), planned.report
+    return runs.start(planned, process.site(), f"20261121-032104-000{number}")
+
+
+def running(stage: DrainStage) -> dict[int, str]:
+    """Where each guest runs."""
+    found = {}
+    for node in stage.world.nodes.values():
+        found |= {vmid: node.name for vmid, status in (node.vms | node.containers).items() if status == "running"}
+    return dict(sorted(found.items()))
+
+
+def big(gib: int) -> str:
+    return f"memory: {gib * 1024}\n"

@@ -1,0 +1,18 @@
+"""Setup and helpers that tests/drain/test_shutdown_cluster.py shares with other tests."""
+
+from __future__ import annotations
+
+from pvefleet.drain.shutdown_cluster import ShutdownCluster
+from pvefleet.drain.site_command import last_shutdown, started
+from pvefleet.drain.start_cluster import StartCluster
+from pvefleet.engine import copies
+from tests.support.site_stage import SiteStage
+
+NODES = ("pve01", "pve02", "pve03")
+SHUTDOWN = ShutdownCluster(nodes=NODES)
+HOME = {100: "pve02", 102: "pve02", 103: "pve02", 104: "pve03", 110: "pve01"}
+
+
+def back(stage: SiteStage, key: str = "a") -> StartCluster:
+    """What another machine starts, which has not seen the shutdown."""
+    return started(last_shutdown(copies.look(stage.process("later").site()).runs), key)

@@ -1,0 +1,48 @@
+"""Setup and helpers that tests/evidence/test_expected_votes.py shares with other tests."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from pvefleet.cluster.run import RunReport
+from pvefleet.core.evidence import Level, Proof
+from pvefleet.engine import planning, runs
+from pvefleet.expected_votes.procedure import Expected
+from pvefleet.findings.catalogue import kind_of
+from tests.support.stage import Process, Stage
+from tests.support.world import World
+
+RUN = "20261121-032104-0001"
+
+
+def proof(node: str, *, suffices: bool = True, alive: bool = False) -> Proof:
+    code = "EVD-E-0001" if alive else "EVD-E-0003"
+    findings = () if suffices else (kind_of(code).finding(node, f"{node} is not proven down"),)
+    return Proof(node, alive, Level.E3 if suffices else Level.E0, Level.E3, suffices, (), findings)
+
+
+def votequorum(stage: Stage, name: str, argv: list[str]) -> None:
+    """``corosync-quorumtool -e N`` at once; a reload adds up the nodelist; pmxcfs follows."""
+    if argv[:2] == ["corosync-quorumtool", "-e"]:
+        stage.world.expected = int(argv[2])
+    if argv == ["corosync-cfgtool", "-R"]:
+        stage.world.expected = None
+    stage.world.ring += 4
+
+
+def alone(folder: Path) -> Stage:
+    """One of three is left."""
+    stage = Stage(folder, World(3), votequorum)
+    for name in ("pve02", "pve03"):
+        stage.world.kill(name)
+    stage.proofs = (proof("pve02"), proof("pve03"))
+    return stage
+
+
+def planned(process: Process, votes: int = 1) -> planning.Planned:
+    procedure = Expected(votes, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled")))
+    return planning.plan(procedure, process.site().observe(procedure.reads), ())
+
+
+def start(process: Process) -> RunReport:
+    return runs.start(planned(process), process.site(), RUN)

@@ -1,0 +1,64 @@
+"""Setup and helpers that tests/failover/test_failover.py shares with other tests."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.engine import planning, runs
+from pvefleet.engine.acceptance import Accept
+from pvefleet.failover.checks import Wish
+from pvefleet.failover.procedure import Failover
+from tests.support import takeover
+from tests.support.failover_stage import FailoverStage, does
+from tests.support.failover_world import FailoverWorld
+from tests.support.stage import Process
+
+RUN = "20261121-032104-0001"
+FAILOVER = Failover(Wish("pve02"), (("pve02", "its cord is pulled"),))
+
+
+def staged(folder: Path) -> FailoverStage:
+    """100 has lost a run that was cut, 101 has a second copy, 102 has none."""
+    world = FailoverWorld()
+    world.guest(100, {"pve03": 120}, disks=2)
+    world.replicated(100, 0, 10, "pve03")
+    world.guest(101, {"pve03": 60, "pve01": 400}, "onboot: 1\nstartup: order=1\n")
+    world.guest(102, {})
+    return FailoverStage(folder, world, does)
+
+
+def planned(process: Process, procedure: Failover = FAILOVER, *accepts: Accept) -> planning.Planned:
+    return planning.plan(procedure, process.site().observe(procedure.reads), accepts)
+
+
+def start(process: Process, procedure: Failover = FAILOVER, *accepts: Accept) -> RunReport:
+    return runs.start(planned(process, procedure, *accepts), process.site(), RUN)
+
+
+def take_up(
+    process: Process, how: Callable[..., RunReport] = runs.resume, *, sweep: str = "resumed"
+) -> RunReport | None:
+    return takeover.take_up(process, Failover, how, sweep=sweep)
+
+
+def jobs_off(stage: FailoverStage) -> set[str]:
+    return {job.split("\n")[0] for job in (stage.cluster.cfg or "").split("local: ") if "\tdisable" in job}
+
+
+def said(report: RunReport) -> str:
+    return "; ".join(step.why for step in report.steps if step.why)
+
+
+HOME = dict.fromkeys((100, 101, 102), "pve02")
+
+
+def resumed(stage: FailoverStage, moment: int) -> None:
+    report = take_up(stage.process("two"))
+    if report is None and stage.places == HOME:
+        assert jobs_off(stage) == set(), "it was killed before it had begun"
+        return
+    assert report is None or report.state is RunState.DONE, (moment, report.steps)
+    assert stage.runs == {100: "pve03", 101: "pve03"}, moment
+    assert jobs_off(stage) == {"100-0", "101-0"}, moment

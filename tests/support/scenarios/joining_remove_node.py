@@ -1,0 +1,60 @@
+"""Setup and helpers that tests/joining/test_remove_node.py shares with other tests."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from pvefleet.cluster.run import RunReport
+from pvefleet.core.evidence import Level, Proof
+from pvefleet.engine import planning, runs
+from pvefleet.findings.catalogue import kind_of
+from pvefleet.joining.remove_node import RemoveNode
+from tests.support.device import Device
+from tests.support.member_stage import MemberStage
+from tests.support.stage import Process, Stage
+from tests.support.world import World
+
+RUN = "20261121-032104-0001"
+
+
+def proof(node: str, *, suffices: bool = True) -> Proof:
+    findings = () if suffices else (kind_of("EVD-E-0001").finding(node, f"{node} is not down"),)
+    return Proof(node, not suffices, Level.E4 if suffices else Level.E0, Level.E4, suffices, (), findings)
+
+
+def powers_off(stage: Stage, _node: str, argv: list[str]) -> None:
+    """``ssh … systemctl poweroff``: some seconds later the machine is off, and its BMC says so."""
+    if argv[0] != "ssh":
+        return
+    name = next(word.removeprefix("HostKeyAlias=") for word in argv if word.startswith("HostKeyAlias="))
+
+    def off() -> None:
+        stage.world.kill(name)
+        stage.proofs = (*stage.proofs, proof(name))
+
+    stage.later(4.0, off)
+
+
+def staged(folder: Path, count: int = 4, *, dead: tuple[str, ...] = (), device: bool = False) -> MemberStage:
+    world = World(count)
+    world["pve01"].vms = {100: "running"}
+    world.device = Device() if device else None
+    stage = MemberStage(folder, world, powers_off)
+    for name in dead:
+        world.kill(name)
+        stage.proofs = (*stage.proofs, proof(name))
+    return stage
+
+
+ALIVE = RemoveNode(("pve04",), provable=True)
+RESCUE = RemoveNode(("pve02", "pve03"), dead=True, off=(("pve02", "burnt"), ("pve03", "burnt")))
+
+
+def planned(process: Process, procedure: RemoveNode = ALIVE) -> planning.Planned:
+    return planning.plan(procedure, process.site().observe(procedure.reads), ())
+
+
+def start(process: Process, procedure: RemoveNode = ALIVE) -> RunReport:
+    plan = planned(process, procedure)
+    assert plan.report.refusals == ()
+    return runs.start(plan, process.site(), RUN)

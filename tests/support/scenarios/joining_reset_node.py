@@ -1,0 +1,89 @@
+"""Setup and helpers that tests/joining/test_reset_node.py shares with other tests."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass
+from pathlib import Path
+
+from pvefleet.cluster.run import RunReport
+from pvefleet.engine import planning, runs
+from pvefleet.joining.reset_node import ResetNode
+from tests.support.device import Device
+from tests.support.member_stage import MemberStage
+from tests.support.stage import Process, Stage
+from tests.support.world import World
+
+RUN = "20261121-032104-0001"
+NODE = "pve03"
+RESET = ResetNode(NODE)
+_SYSTEMD_RUN = """\
+#!/bin/sh
+echo "systemd-run separate" >>"$STAGE_ASKED"
+"""
+
+
+@dataclass
+class ResetStage(MemberStage):
+    """A node whose corosync has ended, while the others' nodelist may have it or not."""
+
+    fails: bool = False
+
+    def __post_init__(self) -> None:
+        """Write what starts the script."""
+        MemberStage.__post_init__(self)
+        (self.root / "shims" / "systemd-run").write_text(_SYSTEMD_RUN)
+        (self.root / "shims" / "systemd-run").chmod(0o755)
+        self.logins = tuple((name, "") for name in self.world.nodes)
+
+    def mirror(self, fallbacks: Collection[str] | None = None) -> None:
+        """A node on its own has neither key nor anybody else's directory."""
+        MemberStage.mirror(self, fallbacks)
+        for node in self.world.nodes.values():
+            if node.corosync == "absent":
+                node.overrides["authkey"] = (1, "", "sha256sum: /etc/corosync/authkey: No such file or directory")
+                node.overrides["cluster-files"] = (0, f"node {node.name}\n", "")
+
+
+def separates(stage: Stage, name: str, argv: list[str]) -> None:
+    """The detached script: it says what it does, and some seconds later the node is on its own."""
+    assert isinstance(stage, ResetStage)
+    if argv[0] != "systemd-run":
+        return
+    node = stage.world[name]
+    node.overrides["detached-tasks"] = (0, "task reset\nunit active\nsaid stopping the cluster services\n", "")
+
+    def ends() -> None:
+        code = 1 if stage.fails else 0
+        node.overrides["detached-tasks"] = (0, f"task reset\nunit inactive\nexit {code}\nsaid no such name\n", "")
+        if not stage.fails:
+            node.corosync = "absent"
+            stage.mirror(())
+
+    stage.later(6.0, ends)
+
+
+def staged(folder: Path, count: int = 3, *, listed: bool = False, device: bool = False) -> ResetStage:
+    """The third node has been removed and booted again, or its join broke off, so that the nodelist still has it."""
+    world = World(count)
+    world.device = Device() if device else None
+    stage = ResetStage(folder, world, separates)
+    stage.world[NODE].corosync, stage.world[NODE].pmxcfs = "stopped", "read-only"
+    if not listed:
+        stage.run_script("pve01", ["/bin/sh", "-s"], f"PATH=/usr/local/sbin:$PATH; pvecm delnode {NODE}")
+        stage.pass_time(5.0)
+        stage.asked.clear()
+        for source, path in (("conf-local", stage.own(NODE)), ("conf-cluster", stage.own(NODE))):
+            path.write_text(stage.world._conf(3))
+            stage.world[NODE].overrides[source] = (0, path.read_text(), "")
+    return stage
+
+
+def planned(process: Process, procedure: ResetNode = RESET) -> planning.Planned:
+    return planning.plan(procedure, process.site().observe(procedure.reads), ())
+
+
+def start(process: Process) -> RunReport:
+    plan = planned(process)
+    assert plan.report.refusals == ()
+    return runs.start(plan, process.site(), RUN)

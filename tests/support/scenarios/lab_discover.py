@@ -1,0 +1,42 @@
+"""Setup and helpers that tests/system/test_discover.py shares with other tests."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tomllib
+from pathlib import Path
+
+import pytest
+
+from lab.client import Lab
+from tests.system.conftest import Operator
+
+NODES = ("pve01", "pve02", "pve03")
+
+
+class Newcomer(Operator):
+    """Somebody without a hosts.toml, whose ``~/.ssh/config`` has the nodes."""
+
+    def discover(self, address: str, *options: str) -> dict[str, object]:
+        """Run it, and return its document."""
+        path = f"{self.hosts.parents[1]}/bin:{os.environ['PATH']}"
+        ran = self.fab("cluster.discover", address, "--json", *options, PATH=path)
+        assert ran.out, ran.err
+        return ran.document | {"exit": ran.exit}
+
+
+@pytest.fixture
+def newcomer(lab: Lab, operator: Operator, tmp_path: Path) -> Newcomer:
+    """The real ssh reads the settings of the user by whom the tests run: it is handed others."""
+    listed = tomllib.loads(lab.hosts_toml.read_text())["clusters"]["lab"]["nodes"]
+    settings = []
+    for name in NODES:
+        host, _, port = listed[name]["address"].partition(":")
+        settings.append(f"Host {name}\n  HostName {host}\n  Port {port}\n  IdentityFile {lab.identity}\n")
+    (tmp_path / "config").write_text("".join(settings))
+    program = tmp_path / "bin/ssh"
+    program.parent.mkdir()
+    program.write_text(f'#!/bin/sh\nexec {shutil.which("ssh")} -F {tmp_path}/config "$@"\n')
+    program.chmod(0o755)
+    return Newcomer(tmp_path / "new/hosts.toml")

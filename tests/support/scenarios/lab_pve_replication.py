@@ -1,0 +1,77 @@
+"""Setup and helpers that tests/lab/pve/test_replication_lab.py shares with other tests."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+
+import pytest
+
+from tests.lab.pve.holding import Capture, Shell, here, shape
+
+STATE = "/var/lib/pve-manager/pve-replication-state.json"
+DISK = "/dev/zvol/rpool/data/vm-{}-disk-0"
+DURATIONS = "/etc/pvelab/durations.json"
+HURRY = 'sed -i \'s/"scale": [0-9.]*/"scale": {}/\' /etc/pvelab/node.json'
+_TIMES = [
+    (r"\d{4}-\d\d-\d\d([ _])\d\d:\d\d:\d\d", r"TIME\1"),
+    (r"duration \d\d:\d\d:\d\d", "duration"),
+    (r"\b17\d{8}\b", "EPOCH"),
+    (r"\b\d+\.\d{5,6}\b", "SECONDS"),
+    (r"[0-9a-f]{40}", "DIGEST"),
+    (r"localzfs", "local-zfs"),
+    (r" +", " "),
+]
+
+
+def masked(text: str) -> str:
+    for pattern, replacement in _TIMES:
+        text = re.sub(pattern, replacement, shape(text))
+    return text
+
+
+def hold(shell: Shell, node: str, case: str) -> None:
+    """As `test_captures_lab.hold`, with what differs between any two runs of replication masked as well."""
+    genuine = Capture.read(case)
+    code, out, err = shell.run(node, here(genuine.command))
+    assert (masked(out), masked(err), code) == (masked(genuine.out), masked(genuine.err), genuine.code)
+
+
+@pytest.fixture
+def nodes(shell: Shell) -> Iterator[Shell]:
+    """Nodes that have no guest, no job and no volume afterwards. Nothing runs but what a test runs."""
+    for node in shell.lab.names:
+        shell.until(node, "test -s /etc/pve/nodes/$(uname -n)/ssh_known_hosts")
+        shell.out(node, "systemctl stop pvescheduler")
+    yield shell
+    shell.lab.restore()
+    for node in shell.lab.names:
+        shell.out(node, HURRY.format(0.25))
+        shell.out(node, f"rm -rf {DURATIONS} {STATE} /var/lib/vz/images; pkill -f '^/usr/bin/kvm -id' || :")
+        shell.out(node, "for d in $(zfs list -Ho name | grep /data/); do zfs destroy -r $d; done")
+        shell.until(node, "systemctl start pvescheduler")
+    shell.until("pve01", "rm -f /etc/pve/nodes/*/*/*.conf /etc/pve/replication.cfg")
+
+
+def machine(shell: Shell, vmid: int, node: str = "pve01") -> str:
+    """A machine with one disk on ZFS; returns the disk's path."""
+    shell.out(node, f"qm create {vmid} --memory 64 --scsi0 local-zfs:1")
+    return DISK.format(vmid)
+
+
+def entry(shell: Shell, node: str, vmid: int, target: str) -> dict[str, object]:
+    return dict(json.loads(shell.out(node, f"cat {STATE}"))[str(vmid)][f"local/{target}"])
+
+
+def snapshots(shell: Shell, node: str, vmid: int) -> list[str]:
+    lines = shell.out(node, f"zfs list -H -o name -t snapshot rpool/data/vm-{vmid}-disk-0").split()
+    return [line.partition("@")[2] for line in lines]
+
+
+def synced(shell: Shell, node: str, job: str) -> None:
+    """Run a job, and let its second go by: a run that begins in the second of the one before is refused."""
+    shell.out(node, f"pvesr run --id {job}")
+    entries = json.loads(shell.out(node, f"cat {STATE}"))[job.partition("-")[0]]
+    last = max(int(one["last_sync"]) for one in entries.values())
+    shell.until(node, f"[ $(date +%s) -gt {last} ]")

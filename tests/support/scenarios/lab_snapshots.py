@@ -1,0 +1,67 @@
+"""Setup and helpers that tests/system/test_snapshots.py shares with other tests."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from lab.client import Lab
+from tests.system.conftest import Operator, Ran
+
+# The sample guests' own snapshots stay: other tests look at them.
+TIDY = """\
+for path in /etc/pve/local/qemu-server/*.conf /etc/pve/local/lxc/*.conf; do
+  id=$(basename "$path" .conf) program=pct
+  case $path in *qemu*) program=qm ;; esac
+  for name in $(sed -n 's/^\\[\\([a-z][a-z0-9-]*\\)\\]$/\\1/p' "$path"); do
+    case $name in base | pre-upgrade | before-update | after-update) continue ;; esac
+    ! grep -q '^lock:' "$path" || $program unlock "$id"
+    $program delsnapshot "$id" "$name" --force 1
+  done
+done
+"""
+
+
+@pytest.fixture(autouse=True)
+def tidy(lab: Lab) -> Iterator[None]:
+    """Leave the sample guests as they were, and every task as fast as it can be."""
+    yield
+    for name in lab.names:
+        lab.exec(name, ["sh", "-c", f"rm -f /etc/pvelab/durations.json\n{TIDY}"])
+
+
+def guests(ran: Ran) -> dict[int, dict[str, Any]]:
+    return {row["vmid"]: row for row in ran.document["guests"]}
+
+
+def names(operator: Operator, vmid: int) -> list[str]:
+    ran = operator.fab("snapshot.list", "--guests", str(vmid), "--json")
+    assert ran.exit == 0, ran.out
+    return [one["name"] for one in guests(ran)[vmid]["snapshots"]]
+
+
+@pytest.fixture
+def slow(lab: Lab) -> None:
+    """Tasks of snapshots take two seconds."""
+    kinds = ("qmsnapshot", "vzsnapshot", "qmdelsnapshot", "vzdelsnapshot")
+    for name in lab.names:
+        text = json.dumps(dict.fromkeys(kinds, 2.0))
+        lab.exec(name, ["sh", "-c", 'echo "$1" >/etc/pvelab/durations.json', "sh", text])
+
+
+KILL = """\
+until grep -q 'snapstate: prepare' /etc/pve/local/qemu-server/100.conf; do sleep 0.05; done
+pid=$(sed -n '1s/^UPID:[^:]*:\\([0-9A-F]*\\):.*/\\1/p' /var/log/pve/tasks/active)
+kill -9 "$((0x$pid))"
+rm /etc/pvelab/durations.json
+"""
+"""Kills the task that takes a snapshot of guest 100, in the middle."""
+SEND = """\
+echo '{"zfs-send": '"$1"'}' >/etc/pvelab/durations.json
+shift
+"$@" >/dev/null 2>&1 </dev/null & echo $! >/run/sending
+sleep 1
+"""

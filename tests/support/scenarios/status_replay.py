@@ -1,0 +1,47 @@
+"""Setup and helpers that tests/status/test_replay.py shares with other tests."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable
+from typing import Any
+
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.guests.guest_list import guest_list
+from pvefleet.guests.selector import parse
+from pvefleet.ha.checks import ha_groups_report, ha_report, ha_rules_report
+from pvefleet.replication.checks import replication_list, replication_log, replication_report
+from pvefleet.snapshots.checks import snapshot_list
+from pvefleet.status.check import check_report
+from pvefleet.status.checks import links_report, nodes_report, status_report
+from tests.support.ha_world import HaWorld
+from tests.support.presented import present
+from tests.support.replication_world import ReplicationWorld
+
+REPORTS: dict[str, Callable[[ClusterFacts], Any]] = {
+    "cluster.status": status_report,
+    "cluster.nodes": nodes_report,
+    "cluster.links": links_report,
+    "cluster.check": check_report,
+    "ha.status": ha_report,
+    "ha.rules": ha_rules_report,
+    "ha.groups": ha_groups_report,
+    "replication.status": replication_report,
+    "replication.list": replication_list,
+    "replication.log": replication_log,
+    "guest.list": lambda facts: guest_list(facts, parse("@all")),
+    "snapshot.list": lambda facts: snapshot_list(facts, parse("@all")),
+}
+
+
+class Cluster(ReplicationWorld, HaWorld):
+    """Guests, jobs and HA in one cluster."""
+
+
+def printed(report: Any) -> tuple[str, str]:
+    texts = []
+    for as_json in (False, True):
+        out = io.StringIO()
+        present(report, as_json=as_json, out=out, width=120)
+        texts.append(out.getvalue())
+    return texts[0], texts[1]
