@@ -171,3 +171,13 @@ def test_a_lock_file_trusts_hashes_and_no_place(name: str) -> None:
     assert not re.search(r"://|--(extra-)?index|--find-links|--trusted-host| @ ", text)
     blocks = re.split(r"\n(?=[a-z])", text[text.index("\n", text.index("make lock")) + 1 :])
     assert [block for block in blocks if "--hash=sha256:" not in block] == []
+
+
+def test_test_files_import_helpers_only_from_tests_support() -> None:
+    importing = {
+        relative(path)
+        for path in FILES
+        if path.suffix == ".py" and re.search(r"^from tests\.\S*(\.| import )test_", path.read_text(), re.MULTILINE)
+    }
+    # The first reruns other files' tests on older releases. The second imports itself in a subprocess.
+    assert importing == {"tests/system/test_ha_releases.py", "tests/views/test_untrusted_text.py"}

@@ -8,7 +8,7 @@ from pvefleet.core.program import program_name, with_program_name
 @pytest.mark.parametrize(
     ("argv0", "name"),
     [
-        ("/home/operator/.local/bin/pvefleet", "pvefleet"),
+        ("/usr/local/bin/pvefleet", "pvefleet"),
         (".venv/bin/fab", "fab"),
         ("/usr/bin/inv", "inv"),
         ("/mnt/usb stick/pvefleet.pyz", "python3 '/mnt/usb stick/pvefleet.pyz'"),
