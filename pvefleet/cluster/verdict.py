@@ -1,4 +1,4 @@
-"""What a check says, and how several are asked."""
+"""Checks and their results. A check is a pure function from the cluster's facts to a :class:`Verdict`."""
 
 from __future__ import annotations
 
@@ -10,16 +10,27 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What a check says.
+    """The result of evaluating one check, such as "pve01 has quorum", on one poll of the cluster.
+
+    Checks decide whether a step may start (its gate) and whether it has succeeded. A verdict is one of three kinds:
+
+    - :data:`MET`: the condition is true.
+    - :func:`unmet`: the condition is false or unknown now. If the engine is waiting for it, polling continues until
+      the timeout.
+    - :func:`failed_permanently`: waiting cannot help, so the engine stops polling at once.
 
     Attributes:
-        met: does it hold?
-        why: what was seen instead, one clause an operator understands; where it holds, empty or how soon it did.
-        final: will it not hold however long one waits? A native task that has failed is such a thing.
-        undone: has what was tried come to nothing, and left nothing behind?
-        transient: is the reason one that passes, so that it may be tried again?
-        needs_second_poll: does it take two looks to be sure? One is not of one moment: it may show the end of a task, and not what
-            came of it right then.
+        met: whether the condition is true.
+        why: if not met, what was observed instead, as one clause for the operator. If met, empty or the time that the
+            condition took to become true.
+        final: the condition will not become true however long the engine waits, for example because the Proxmox VE
+            task has failed.
+        undone: the failed action had no effect and left nothing behind, so its step counts as refused, not as stuck.
+        transient: the cause is temporary, such as a lock, so another attempt may succeed. A step that has a
+            ``gate_timeout`` then runs its commands again, and a gate is evaluated once more on fresh facts. It can
+            be combined with ``final``: this attempt has failed, but the next one may not.
+        needs_second_poll: accept a final verdict only if the next poll confirms it. A poll is not an atomic snapshot:
+            it can show that a task has ended and still miss the task's result.
     """
 
     met: bool
@@ -31,24 +42,24 @@ class Verdict:
 
 
 MET = Verdict(True)
-"""The verdict of a check that holds."""
+"""The verdict of a check whose condition is true."""
 
 Check = Callable[[ClusterFacts], Verdict]
-"""A pure question to the facts. What was not seen never meets it."""
+"""A pure function that evaluates one condition on the facts. Data that could not be read never meets a condition."""
 
 
 def unmet(why: str) -> Verdict:
-    """Return the verdict of a check that does not hold, and why."""
+    """Return the verdict for a condition that is not true now, but may become true."""
     return Verdict(False, why)
 
 
 def failed_permanently(why: str, *, undone: bool = False, transient: bool = False) -> Verdict:
-    """Return the verdict of a check that does not hold and will not: nobody needs to wait for it."""
+    """Return the verdict for a condition that will not become true by waiting."""
     return Verdict(False, why, final=True, undone=undone, transient=transient)
 
 
 def first_unmet(checks: tuple[Check, ...], facts: ClusterFacts) -> Verdict:
-    """Return the verdict of the first check that does not hold, a final one before the others, or :data:`MET`."""
+    """Evaluate *checks* in order. Return the first final failure, else the first failure, else :data:`MET`."""
     first = MET
     for check in checks:
         verdict = check(facts)

@@ -1,4 +1,4 @@
-"""The words a procedure is written in: commands, steps, lanes. All data and pure functions."""
+"""The types that define a change: a procedure has lanes, a lane has steps, and a step has commands. No I/O."""
 
 from __future__ import annotations
 
@@ -21,30 +21,29 @@ P = TypeVar("P")
 
 
 REFUSED = 75
-"""Exit status by which a script of ours says that it has not acted, and why (its last line): EX_TEMPFAIL."""
+"""Exit status (EX_TEMPFAIL) with which a pvefleet script reports that it made no change. Its last line says why."""
 
 
 class NothingToDo(Refused):
-    """Raised by a premise where all is as wanted already: the message says what is."""
+    """Raised by :meth:`Procedure.premise` if the goal already holds. The message describes the current state."""
 
 
 @dataclass(frozen=True, slots=True)
 class Queued:
-    """How a command is done that is one of many on its node, each a matter of seconds.
+    """Options for a short command that is one of many on its node.
 
-    It is begun ahead, goes on without us, and waits on the node for its turn: the next one begins at once where one
-    ends. Only for commands whose exit status can be trusted, as that of ``qm`` and ``pct`` can.
+    The command is submitted in advance and waits in a queue on the node, which starts it as soon as a slot is free,
+    even if pvefleet has exited. Use it only if the exit status is reliable, as it is for ``qm`` and ``pct``.
 
     Attributes:
-        name: by which the node's tasks tell of it: one that still runs is not begun again.
-        seconds: it is stopped after so long.
-        max_parallel: how many of such run there at the same time.
-        unless: shell text: where it says something else at the turn than when the command was given, that is not run,
-            and has ended with :data:`REFUSED` and these words.
-        keep_record: is it to be seen afterwards that it was done, also where it ended well?
-        revocable: is it as if it had never begun, where a pause was asked for before its turn, or the run is another
-            process's or over by then?
-        on_failure: argv of what is run where it fails, and decides how it has ended: it has the exit status as ``$said``.
+        name: the task's name on the node. A task that is still running is not submitted again.
+        seconds: the timeout, after which the command is stopped.
+        max_parallel: how many queued commands may run on the node at the same time.
+        unless: a shell command. If its output changes between submission and start, the command is not run, and the
+            task ends with :data:`REFUSED` and the new output.
+        keep_record: keep the task's record on the node even if the command succeeds.
+        revocable: drop the task without a trace if, before it starts, the run is paused, taken over or closed.
+        on_failure: argv to run if the command fails. It gets the exit status in ``$said`` and decides the result.
     """
 
     name: str
@@ -58,19 +57,19 @@ class Queued:
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """One native command on one node. Its exit status is noted, never believed.
+    """One native command on one node.
 
-    The one exception is a script of ours that looks before it acts: it alone knows that it has not acted.
+    Its exit status is recorded, but the step's checks decide about success. The only exception is ``may_refuse``.
 
     Attributes:
-        timeout: seconds until it is stopped on the node.
-        stdin: secrets travel here; it is never shown or journalled.
-        note: what an operator is shown in its place, where the argv says little.
-        may_refuse: does exit status :data:`REFUSED` mean that the step has not acted? What stands before it in the step
-            only prepares; what stands behind it is not run.
-        stdin_prompt: a plain name, such as a password's, for what an operator types as its standard input. A journal has the
-            name alone.
-        queued: is it one of many, which wait on the node for their turn? It is begun behind all others of its step.
+        timeout: seconds after which the command is stopped on the node.
+        stdin: standard input, which is never shown or journaled. Pass secrets here.
+        note: text to show in the plan instead of an argv that is hard to read.
+        may_refuse: the command is a pvefleet script that checks before it acts, and exit status :data:`REFUSED` means
+            that the step made no change. The step's earlier commands must only prepare; later ones are skipped.
+        stdin_prompt: the name of a secret, such as a password, that the operator enters and that becomes the standard
+            input. Only the name is journaled.
+        queued: run the command through the node's queue. It is submitted after the step's other commands.
     """
 
     node: str
@@ -84,7 +83,7 @@ class Command:
 
     @property
     def shown(self) -> str:
-        """The line a plan prints for it."""
+        """The text that a plan prints for this command."""
         return self.note or shlex.join(self.argv)
 
 
@@ -99,36 +98,49 @@ class Remedy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Step:
-    """One change, with what must hold before and what proves it.
+    """One change to the cluster, with the checks that allow it and the checks that prove its success.
+
+    A check is a pure function from facts (the data read from the nodes in one poll) to a ``Verdict``. The engine:
+
+    1. polls the nodes, and skips the step if all ``done`` checks already pass;
+    2. evaluates the ``gate``, the pre-checks for this step. If the gate fails, the step is *refused* and runs nothing;
+    3. writes its intent to the run journal and runs the commands in ``act``;
+    4. polls until ``done`` and ``settled`` pass. The step is then *done*, or *stuck* if ``timeout`` expires first.
+
+    A refused or stuck step stops its lane. On resume, a step that was interrupted while acting starts at 4, because its
+    commands may still be running, and goes back to 1 if that fails.
 
     Attributes:
-        id: stable name, such as ``restart/pve02``: journal and resume match on it.
-        reads: what its checks look at, beyond the base facts.
-        gate_reads: what its gate looks at beyond that: once, before it acts, not while it is waited for.
-        gate: safe to act now?
-        allow_cached_facts: is what was seen a moment ago new enough for it? Only where the act cannot hurt, or looks once more
-            itself, or where the step before ends with a look at all that the gate asks for.
-        gate_timeout: seconds for which the gate is waited for, where it speaks of what passes; 0: it has to hold at once.
-        parallel: do the nodes act side by side, each running its own commands in order?
-        done: this step's own lasting effect, true whatever happens elsewhere; it alone decides to skip the step.
-        settled: the cluster is well again; polled after acting, never a reason to skip.
-        watch: commands, one for a node, that change nothing and end as soon as there may be something new to see: they
-            run between two looks, which cost every node something, in the place of a pause.
-        steady: what must not change while they are held, or None.
-        timeout: seconds until ``done`` and ``settled`` must hold.
-        stable_for: seconds they must then stay so.
-        timed: is it run to learn how long that takes? Then a time is told even if the first look finds it done.
-        undo: the step that takes this one back, or None.
-        restored_by: id of the later step that puts back what this one sets for a time; empty for a lasting change.
-        temporary: is it for a time, although no later step puts it back? ``run.clean`` does so by the undo.
-        is_cleanup: is it there for what an earlier attempt may have left? It is told of only where there is such a thing.
-        trust_journal: does it only see what later steps make untrue? Then the journal says whether it is done, not the world.
-        atomic: is it done or as if never tried, and complete without the steps around it? A run that has got no further
-            than through such steps is over, and keeps nobody out.
+        id: a name such as ``restart/pve02`` that identifies the step in the journal. It must never change.
+        title: the description in the plan and in the progress output.
+        gate: checks that must pass immediately before the commands run.
+        act: the commands, in order.
+        done: checks for the step's own lasting effect, independent of events elsewhere. They alone decide a skip.
+        timeout: seconds to wait for ``done`` and ``settled`` after acting.
+        reads: the sections of facts that the checks need, besides the base facts.
+        allow_cached_facts: the gate may use a poll from a moment ago. Set this only if the commands are harmless or
+            repeat the check themselves, or if the previous step ends by polling everything that the gate needs.
+        parallel: the nodes act at the same time, each running its own commands in order.
+        gate_timeout: seconds to wait for a transient gate failure to clear. 0 fails immediately.
+        gate_reads: further sections that only the gate needs. They are read before acting, not during verification.
+        settled: checks that the cluster is healthy again. They are polled after acting and never cause a skip.
+        watch: read-only commands, one per node, that exit as soon as another poll may show something new. They replace
+            the pause between two polls, because polls put load on every node.
+        steady: returns a value that must not change during ``stable_for``. A change restarts that period.
+        stable_for: seconds for which ``done`` and ``settled`` must keep passing.
+        timed: the step is a measurement, so its duration is reported even if the first poll finds it done.
+        undo: the step that ``run.undo`` runs to revert this one, or None.
+        restored_by: the id of the later step that reverts this step's temporary setting. Empty for a lasting change.
+        temporary: the setting is temporary although no later step reverts it. ``run.clean`` reverts it with ``undo``.
+        is_cleanup: the step removes leftovers of an earlier attempt. It is shown only if there are any.
+        trust_journal: on resume, skip the step if the journal records it as done. For checks that later steps
+            invalidate.
+        atomic: the step either completes or has no effect, and is complete without its neighbors. A run in which only
+            such steps have acted is closed after a failure and does not block other runs.
         verifies: the step has no commands and only checks the outcome of the earlier steps of its lane, which are
-            complete at this point. If it fails, the run is over and releases its lease, even if more steps follow.
+            complete at this point. If it fails, the run is closed and releases its lease, even if more steps follow.
         cfs_locks: locks in /etc/pve/priv/lock to wait for, besides those that the step's native commands take.
-        remedy: is tried once if the step has acted and its checks do not hold in time.
+        remedy: tried once if the step has acted and its checks do not pass in time.
     """
 
     id: str
@@ -160,7 +172,7 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Use:
-    """Something that lanes use up, such as ``node:pve02`` or ``storage:tank``, and how many may at the same time."""
+    """A resource that lanes share, such as ``node:pve02`` or ``storage:tank``, and how many may use it at once."""
 
     name: str
     max_parallel: int = 1
@@ -168,9 +180,12 @@ class Use:
 
 @dataclass(frozen=True, slots=True)
 class Lane:
-    """Steps in order. Lanes run side by side as far as their uses allow. *ahead*: their tasks queue on the nodes.
+    """A sequence of steps that run in order. The lanes of a run proceed in parallel, for example one per guest.
 
-    A *final* lane starts after all other lanes have ended, and only if none of them has stopped.
+    Attributes:
+        uses: resources that the lane occupies while it runs. It starts when all of them have a free slot.
+        ahead: the lane's commands wait in queues on the nodes, so the engine can poll less often.
+        final: start only after all other lanes have ended, and only if none of them has stopped.
     """
 
     steps: tuple[Step, ...]
@@ -180,18 +195,31 @@ class Lane:
 
 
 class Procedure(ABC, Generic[P]):
-    """An ordered change: a frozen dataclass whose fields are the command's options.
+    """The definition of one command that changes the cluster: a frozen dataclass whose fields are its options.
 
-    What has no default has to be said by each; the rest is for those that need it.
+    A procedure performs no I/O. It describes the change, and the engine executes it as a *run*:
+
+    1. Poll the nodes for the facts in ``reads``. :meth:`findings` are the pre-checks, which can refuse the change.
+    2. :meth:`premise` extracts the *premise*: the few facts that the plan depends on, such as the guests to move.
+    3. :meth:`lanes` builds the plan from the premise. A *lane* is a sequence of steps; lanes run in parallel.
+    4. Show the plan and get the operator's consent. ``--plan`` stops before the prompt.
+    5. Take the *lease*, a lock on every node, and plan again. If the premise has changed, nothing runs.
+    6. Write the options and the premise to the run journal, then execute each :class:`Step` and journal its result.
+    7. Release the lease, unless the run has stopped with work half done.
+
+    From the journal, any host can rebuild the steps to resume the run (``run.resume``), revert it (``run.undo``) or
+    abort it and revert only its temporary settings (``run.clean``).
+
+    A subclass must define ``name``, ``reads``, ``premise_type`` and the abstract members. The rest is optional.
     """
 
     __slots__ = ()
 
     name: ClassVar[str]
-    """What an operator types: ``cluster.restart-corosync``."""
+    """The command's name, such as ``cluster.restart-corosync``."""
 
     reads: ClassVar[Reads]
-    """What findings and premise look at, beyond the base facts."""
+    """The sections of facts that :meth:`findings` and :meth:`premise` need, besides the base facts."""
 
     depends_on: ClassVar[tuple[str, ...]] = ()
     """Attributes of ``NodeFacts``, such as ``ha.watchdog``, without which the plan may be wrong although no check of
@@ -204,19 +232,19 @@ class Procedure(ABC, Generic[P]):
     """The dataclass that :meth:`premise` returns."""
 
     stops_all: ClassVar[bool] = True
-    """Does one lane's failure stop the others? Else each is a matter of its own: all are played to their end."""
+    """Whether a failed lane stops the other lanes. If False, the lanes are independent and each runs to its end."""
 
     keeps_backup: ClassVar[bool] = False
-    """Does every node keep a backup of its configuration before the first step?"""
+    """Whether every node backs up its configuration before the first step."""
 
     members_alone: ClassVar[bool] = False
-    """Is it about those who are in the cluster, whoever else hosts.toml lists to join it one day?"""
+    """Whether to ignore nodes that hosts.toml lists but that have not joined the cluster yet."""
 
     per_guest_codes: ClassVar[frozenset[str]] = frozenset()
-    """Codes of findings that keep single guests from it, and never the others."""
+    """Codes of findings that exclude only the affected guest instead of refusing the whole change."""
 
     status_command: ClassVar[str] = f"{PROGRAM} cluster.status"
-    """What shows how things stand that it changes: it comes next where it was refused, or has failed."""
+    """The command that shows the state of what this procedure changes. It is suggested after a refusal or failure."""
 
     told_once: ClassVar[frozenset[str]] = frozenset()
     """Codes of findings that a run which nobody attends tells when they are new, and then no more."""
@@ -224,32 +252,32 @@ class Procedure(ABC, Generic[P]):
     @property
     @abstractmethod
     def summary(self) -> str:
-        """What it does, a clause that begins with a verb: ``restart corosync on every node``."""
+        """The change as a clause that begins with a verb: ``restart corosync on every node``."""
 
     @abstractmethod
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what speaks against it. Critical ones refuse it, unless they are acceptable and accepted."""
+        """Yield the pre-check results. A critical finding refuses the change unless it is acceptable and accepted."""
 
     @abstractmethod
     def premise(self, facts: ClusterFacts) -> P:
-        """Return the few facts that the plan rests on. They are journalled, and compared under the lock."""
+        """Return the facts that the plan depends on. Raise :class:`NothingToDo` if the goal already holds."""
 
     @abstractmethod
     def lanes(self, premise: P) -> Iterator[Lane]:
-        """Yield the lanes: pure in options and premise, so that resume rebuilds the same steps anywhere."""
+        """Yield the lanes. They must depend only on the options and *premise*, so that any host can rebuild them."""
 
     def summary_of(self, premise: P) -> str:  # noqa: ARG002
-        """Return the same where more is known: ``restart corosync on 3 nodes``."""
+        """Return :attr:`summary` with details from the premise: ``restart corosync on 3 nodes``."""
         return self.summary
 
     @property
     def nothing_to_do_reason(self) -> str:
-        """Why nothing has to be done, a clause, where a plan has come to no step."""
+        """A clause that explains why a plan has no steps."""
         return ""
 
     @property
     def next_command(self) -> str:
-        """The command that usually comes next, once it is through or has had nothing to do; empty for none."""
+        """The command to suggest after success or if there was nothing to do. Empty for none."""
         return ""
 
     @property
@@ -273,28 +301,28 @@ class Procedure(ABC, Generic[P]):
     def impact(self, premise: P, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Return up to four short lines on the affected guests and their downtime or worst-case data loss.
 
-        They are printed directly above the prompt. Name guests with ``core.words.listed``, which shortens long lists.
+        They are printed directly above the prompt. Shorten long lists of guests with ``core.formatting.listed``.
         """
         return ()
 
     def diff(self, premise: P) -> tuple[str, ...]:  # noqa: ARG002
-        """Return what would change in a file, line by line as ``diff -u`` has it."""
+        """Return the planned changes to a file as the lines of a unified diff."""
         return ()
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:  # noqa: ARG002
-        """Return what would become of each guest, for the plan."""
+        """Return the planned outcome for each guest, which the plan shows as a table."""
         return ()
 
     def moved(self, premise: P) -> tuple[GuestMove, ...]:  # noqa: ARG002
-        """Return where the guests are, once it is through."""
+        """Return the location of each guest after a successful run."""
         return ()
 
     def follow_up_notes(self, premise: P) -> tuple[str, ...]:  # noqa: ARG002
-        """Return what the operator has to know and do from now on, once it is through."""
+        """Return what the operator needs to know or do after the change has been made."""
         return self.afterwards
 
     def measured(self, premise: P, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
-        """Look at the cluster once more, and return what is to be said of it, once it is through."""
+        """Poll once more with *observe* after a successful run, and return notes on the result."""
         return ()
 
     @property
@@ -304,11 +332,11 @@ class Procedure(ABC, Generic[P]):
 
     @property
     def after_undo(self) -> tuple[str, ...]:
-        """What the operator has to know and do once it is taken back."""
+        """What the operator needs to know or do after the run has been undone."""
         return ()
 
     def alternatives(self, step: str) -> tuple[str, ...]:  # noqa: ARG002
-        """Return what else can be done where the step with this id is stuck, once ``run.clean`` has closed the run."""
+        """Return what else to try if the step with id *step* is stuck, once ``run.clean`` has closed the run."""
         return ()
 
     def recovery(self, premise: P, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:  # noqa: ARG002
@@ -325,12 +353,12 @@ class Procedure(ABC, Generic[P]):
 
     @property
     def switched_off(self) -> tuple[str, ...]:
-        """Nodes that are off in the end, and have given their lease up before."""
+        """Nodes that the run powers off. They release their lease before they go down."""
         return ()
 
     @property
     def optional_for_undo(self) -> tuple[str, ...]:
-        """Nodes that do not have to answer for it to be taken back."""
+        """Nodes that do not need to be reachable for an undo."""
         return ()
 
     @property
@@ -340,12 +368,12 @@ class Procedure(ABC, Generic[P]):
 
     @property
     def operator_statements(self) -> Mapping[str, OperatorStatement]:
-        """What the operator states of nodes: that they are off."""
+        """The operator's statements that nodes are powered off, by node name."""
         return {}
 
     @property
     def secret_files(self) -> Mapping[str, str]:
-        """The secrets that its commands need, and the files they are in."""
+        """The file from which to read each secret that the commands need, by the secret's name."""
         return {}
 
     @property
