@@ -66,7 +66,7 @@ class IpmitoolBmc:
             self._secret = self._password()
         environment = {"PATH": self._path, "LC_ALL": "C.UTF-8", "HOME": "/", "IPMI_PASSWORD": self._secret}
         try:
-            result = LocalNode("this workstation", environment).run(argv, timeout=_SECONDS)
+            result = LocalNode("this workstation", environment, log_arguments=True).run(argv, timeout=_SECONDS)
         except Unreachable as error:
             raise BmcError(self.node, f"cannot start ipmitool: {error.message}") from error
         if result.exit == 0:

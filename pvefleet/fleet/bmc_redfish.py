@@ -22,6 +22,7 @@ from pvefleet.core.bmc import BmcError, BmcMachine, Power, PowerReading
 from pvefleet.core.errors import OutcomeUnknown
 from pvefleet.core.inventory import BmcEntry
 from pvefleet.core.program import PROGRAM
+from pvefleet.fleet.debug_log import call_logged
 
 _SECONDS = 8.0
 """For one request, from the first packet to the last byte; a BMC is a slow little computer."""
@@ -142,6 +143,11 @@ class RedfishBmc:
         if not self._login:
             pair = f"{self._entry.user}:{self._password()}".encode()
             self._login = f"Basic {base64.b64encode(pair).decode('ascii')}"
+        # The query of a redirect may contain a session token.
+        action = f"{self.where} {method} {path.partition('?')[0]}"
+        return call_logged(self.node, action, lambda: self._send(method, path, body), lambda reply: f"HTTP {reply[0]}")
+
+    def _send(self, method: str, path: str, body: Mapping[str, str] | None) -> tuple[int, bytes, str]:
         try:
             connection = _PinnedConnection(self._entry, self._seconds)
         except OSError as error:

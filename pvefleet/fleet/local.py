@@ -9,18 +9,23 @@ import time
 from pvefleet.core.errors import TimedOut, Unreachable, UnreachableReason
 from pvefleet.core.node import LOCALLY, CommandResult, printed_too_much
 from pvefleet.fleet.child import Child
+from pvefleet.fleet.debug_log import run_logged
 
 
 class LocalNode:
     """Runs commands as processes of their own session, in the environment that a login over SSH has.
 
-    *environment* is another one, for tests and for a program that takes a secret from it.
+    Args:
+        environment: replaces the login environment, for tests and for programs that handle secrets.
+        log_arguments: log a command's arguments even with *environment*. By default only the program name is logged
+            in that case, because the arguments of an operator's password command may contain the password.
     """
 
-    def __init__(self, name: str, environment: dict[str, str] | None = None) -> None:
+    def __init__(self, name: str, environment: dict[str, str] | None = None, *, log_arguments: bool = False) -> None:
         self.name = name
         self.via = LOCALLY
         self._environment = _login_environment() if environment is None else environment
+        self._log_arguments = log_arguments or environment is None
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
         """Run *argv* here; see :meth:`pvefleet.core.node.Node.run`.
@@ -29,6 +34,10 @@ class LocalNode:
         does not end in time gets SIGTERM, its whole process group, and 2 s later SIGKILL. If it ended, but something it
         started keeps its output open, that is TimedOut as well, and goes on, as it does over SSH.
         """
+        logged_argv = argv if self._log_arguments else argv[:1]
+        return run_logged(self.name, logged_argv, lambda: self._run(argv, timeout, stdin))
+
+    def _run(self, argv: tuple[str, ...], timeout: float, stdin: bytes) -> CommandResult:
         try:
             child = Child(argv, stdin, self._environment)
         except (FileNotFoundError, NotADirectoryError, PermissionError) as error:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import threading
+import time
 from contextlib import suppress
 from pathlib import PurePosixPath
 
@@ -12,6 +13,7 @@ from paramiko.ssh_exception import SSHException
 from pvefleet.core.errors import NodeError
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.node import CommandResult
+from pvefleet.fleet.debug_log import log_action, run_logged
 from pvefleet.fleet.ssh.connection import ConnectionDroppedError, NodeConnection
 from pvefleet.fleet.ssh.dial import Deadline
 from pvefleet.fleet.ssh.errors import run_failure
@@ -95,7 +97,12 @@ class SshNode:
         try:
             connection = self._connected()
         except ConnectionDroppedError as error:
+            log_action(self.name, f"reuse route {self.via}", "error: the connection was lost", time.monotonic())
             raise run_failure(self.name, program, error, seconds=timeout, dropped=True) from error
+        return run_logged(self.name, argv, lambda: self._run(connection, argv, timeout, stdin))
+
+    def _run(self, connection: NodeConnection, argv: tuple[str, ...], timeout: float, stdin: bytes) -> CommandResult:
+        program = PurePosixPath(argv[0]).name
         prepared = request(argv, timeout, sudo=self._by_sudo)
         if not self._sessions.acquire(timeout=self._seconds):
             busy = NotRunError(f"{SESSIONS} commands are already running", refused=True)
@@ -166,11 +173,14 @@ class SshNode:
 
     def _becomes_root(self, connection: NodeConnection) -> bool:
         """May this login, which is not root's, become root without a password? Where not, it works as who it is."""
+        started = time.monotonic()
         try:
             answer = _answer(connection, request(BECOMES_ROOT, SUDO_SECONDS), b"")
         except (SSHException, OSError, EOFError) as error:
             connection.close()
+            log_action(self.name, "check sudo", "error: the connection was lost", started)
             raise run_failure(self.name, "sudo", error, seconds=SUDO_SECONDS, dropped=True) from error
+        log_action(self.name, "check sudo", "error: timed out" if answer is None else f"exit {answer.exit}", started)
         return answer is not None and answer.exit == 0
 
     def _detours(self) -> tuple[Route, ...] | None:

@@ -14,12 +14,14 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Generic, TypeVar
 
 from paramiko import Channel, Transport
 
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.inventory import Endpoint, GatewayEntry, NodeEntry
+from pvefleet.fleet.debug_log import call_logged, log_action
 from pvefleet.fleet.ssh.connection import NodeConnection
 from pvefleet.fleet.ssh.dial import Deadline, Progress, dial, hang_up
 from pvefleet.fleet.ssh.errors import login_failure
@@ -76,21 +78,26 @@ def log_in(
 
     *channel_seconds* is how long opening a command channel over it may take later.
     """
-    if isinstance(identity, KeyFileError):
-        raise unreachable(entry.name, [("", login_failure(identity, Stage.RESOLVING))])
-    if not known.keys(entry.name):
-        raise unreachable(entry.name, [("", key_unknown(known))])
 
-    def work(stream: socket.socket | Channel, endpoint: Endpoint, progress: Progress) -> NodeConnection:
+    def find_route() -> tuple[NodeConnection, str]:
+        if isinstance(identity, KeyFileError):
+            raise unreachable(entry.name, [("", login_failure(identity, Stage.RESOLVING))])
+        if not known.keys(entry.name):
+            raise unreachable(entry.name, [("", key_unknown(known))])
+        return race(entry.name, routes, partial(authenticate, identity), deadline, detours=detours)
+
+    def authenticate(
+        key: Identity, stream: socket.socket | Channel, endpoint: Endpoint, progress: Progress
+    ) -> NodeConnection:
         connection = NodeConnection(endpoint, entry.user, stream, channel_seconds=channel_seconds)
         try:
-            connection.login(entry.name, identity, known, deadline, progress)
+            connection.login(entry.name, key, known, deadline, progress)
         except BaseException:
             connection.close()
             raise
         return connection
 
-    return race(entry.name, routes, work, deadline, detours=detours)
+    return call_logged(entry.name, "find route", find_route, lambda found: found[1])
 
 
 def race(
@@ -147,8 +154,10 @@ def race(
                 continue
             running.remove(ended)
             if ended.error is None:
+                ended.log(node, "connected")
                 return ended.value, ended.route.label  # type: ignore[return-value]
             failure = login_failure(ended.error, ended.progress.stage)
+            ended.log(node, f"error: {failure.text}")
             failures[ended.route.label] = failure
             if failure.reason in FINAL:
                 break
@@ -159,6 +168,7 @@ def race(
                 waiting.append(ended.route)
     finally:
         for attempt in running:
+            attempt.log(node, "abandoned" if deadline.left else f"error: {OVERRUN[attempt.progress.stage].text}")
             attempt.abandon()
     for attempt in running:
         failures[attempt.route.label] = OVERRUN[attempt.progress.stage]
@@ -186,6 +196,10 @@ class _Attempt(Generic[T]):
     def start(self) -> None:
         self._started = time.monotonic()
         threading.Thread(target=self._run, name=f"reach-{self.route.label}", daemon=True).start()
+
+    def log(self, node: str, result: str) -> None:
+        """Log how this attempt to connect to *node* has ended."""
+        log_action(node, f"connect {self.route.label}", result, self._started)
 
     def holds(self, now: float, lead: float) -> bool:
         """Does it hold other ways back, *now* on the monotonic clock, beyond the lead that any has?"""

@@ -18,6 +18,7 @@ from pvefleet.core.errors import UnreachableReason as Reason
 from pvefleet.core.inventory import GatewayEntry, Inventory, NodeEntry
 from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.addresses import outer_addresses
+from pvefleet.fleet.debug_log import log_action
 from pvefleet.fleet.local import LocalNode
 from pvefleet.fleet.ssh.failures import (
     CONNECTION_REFUSED,
@@ -68,6 +69,7 @@ class Master:
         self.via = str(way[-1].endpoint) + "".join(f" via {stop.name}" for stop in way[:-1])
         self.stage = Stage.RESOLVING
         self.ready = False
+        self.started = time.monotonic()
         self.ended = threading.Event()
         self._said: deque[str] = deque(maxlen=40)
         # The disk may be full.
@@ -136,6 +138,8 @@ def log_in(entry: NodeEntry, inventory: Inventory, seconds: float) -> Master:
             except queue.Empty:
                 continue
             running.remove(master)
+            result = "connected" if master.ready else f"error: {master.failure.text}"
+            log_action(entry.name, f"connect {master.via}", result, master.started)
             if master.ready:
                 return master
             if master.failure.reason in FINAL:
@@ -145,6 +149,8 @@ def log_in(entry: NodeEntry, inventory: Inventory, seconds: float) -> Master:
         raise unreachable(entry.name, [("", Failure(Reason.NOT_TRIED, f"cannot start ssh: {error}"))]) from error
     finally:
         for one in running:
+            result = "abandoned" if time.monotonic() < end else f"error: {one.failure.text}"
+            log_action(entry.name, f"connect {one.via}", result, one.started)
             one.close()
 
 

@@ -13,6 +13,7 @@ from pvefleet.core.errors import NodeError
 from pvefleet.core.inventory import Inventory, NodeEntry
 from pvefleet.core.node import CommandResult, printed_too_much
 from pvefleet.fleet.child import Child
+from pvefleet.fleet.debug_log import call_logged, log_action, run_logged
 from pvefleet.fleet.ssh.failures import Unanswered
 from pvefleet.fleet.ssh.openssh import through_argv
 from pvefleet.fleet.ssh.system_login import Master, log_in
@@ -53,6 +54,9 @@ class SystemSshNode:
         """Run *argv* there; see :meth:`pvefleet.core.node.Node.run`."""
         command = Unanswered(self.name, PurePosixPath(argv[0]).name, timeout)
         master = self._connected(command)
+        return run_logged(self.name, argv, lambda: self._run(master, command, argv, stdin))
+
+    def _run(self, master: Master, command: Unanswered, argv: tuple[str, ...], stdin: bytes) -> CommandResult:
         if not self._sessions.acquire(timeout=self._seconds):
             raise command.no_session(f"{SESSIONS} commands are already running")
         try:
@@ -78,18 +82,30 @@ class SystemSshNode:
                 return master
             if self._master:
                 self.close()
+                log_action(self.name, f"reuse route {self.via}", "error: the connection was lost", time.monotonic())
                 raise command.lost_before()
             if self._failure and self._failure is not before:
                 raise self._failure
             try:
-                self._master = master = log_in(self._entry, self._inventory, self._seconds)
+                self._master = master = call_logged(
+                    self.name,
+                    "find route",
+                    lambda: log_in(self._entry, self._inventory, self._seconds),
+                    lambda opened: opened.via,
+                )
             except NodeError as error:
                 self._failure = error
                 raise
             self.via, self._by_sudo = master.via, False
             if self._may_sudo:
                 asked = Unanswered(self.name, "sudo", SUDO_SECONDS)
-                self._by_sudo = self._answer(master, asked, BECOMES_ROOT, b"").exit == 0
+                answer = call_logged(
+                    self.name,
+                    "check sudo",
+                    lambda: self._answer(master, asked, BECOMES_ROOT, b""),
+                    lambda result: f"exit {result.exit}",
+                )
+                self._by_sudo = answer.exit == 0
             return master
 
     def _answer(self, master: Master, command: Unanswered, argv: tuple[str, ...], stdin: bytes) -> CommandResult:
