@@ -1,4 +1,4 @@
-"""Which addresses a node has itself, and what it means by a name or by an address that is written otherwise."""
+"""The IP addresses of a node, and the matching of host names and address literals against them."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ Address = IPv4Address | IPv6Address
 
 
 def parsed(text: str) -> Address | None:
-    """Return *text* as an address; None where it is a name."""
+    """Parse *text* as an IP address. Return None if it is not one, for example if it is a host name."""
     try:
         return ip_address(text)
     except ValueError:
@@ -18,19 +18,21 @@ def parsed(text: str) -> Address | None:
 
 
 def own_addresses(node: NodeFacts) -> dict[Address, int]:
-    """Return the addresses on the node's interfaces, loopback left out, with their MTU; from the PREFLIGHT section."""
+    """Map the node's interface addresses, except loopback, to their MTU. Requires the PREFLIGHT section."""
     interfaces = node.preflight.interfaces.value if node.preflight else None
-    found = {parsed(one.address): interface.mtu for interface in interfaces or () for one in interface.addresses}
-    return {address: mtu for address, mtu in found.items() if address and not address.is_loopback}
+    mtus = {parsed(entry.address): interface.mtu for interface in interfaces or () for entry in interface.addresses}
+    return {address: mtu for address, mtu in mtus.items() if address and not address.is_loopback}
 
 
 def own_address(node: NodeFacts, text: str) -> Address | None:
-    """Return which of its own addresses the node means by *text*: an address, or a name that it looks up.
+    """Return the node's own address that *text* refers to, or None.
 
-    corosync.conf may have names in the place of addresses.
+    *text* is an IP address or a host name as the node resolves it, because corosync.conf allows both.
     """
     address = parsed(text)
-    names = {one.name: one.addresses for one in (node.preflight.names.value if node.preflight else None) or ()}
-    meant = [address] if address else [parsed(one) for one in names.get(text, ())]
+    resolved = {
+        lookup.name: lookup.addresses for lookup in (node.preflight.names.value if node.preflight else None) or ()
+    }
+    candidates = [address] if address else [parsed(result) for result in resolved.get(text, ())]
     own = own_addresses(node)
-    return next((one for one in meant if one in own), None)
+    return next((candidate for candidate in candidates if candidate in own), None)

@@ -1,4 +1,4 @@
-"""What the black boxes knew of nodes that cannot answer, and whether they are kept."""
+"""Findings from the black boxes: the last known state of unreachable nodes, and outdated or unusable agents."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.agent import AGENT_OF_ANOTHER_VERSION, BLACK_BOX_KNEW, BLACK_BOX_UNUSABLE
 
 _STALE = 1800.0
-"""Seconds: the last of many nodes takes its turn only long after the first has missed its own."""
+"""Seconds until a black box is stale. In a large cluster, the last node takes over long after the first has failed."""
 
 
 def remembered(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield for each node that cannot tell of its guests the newest that any black box has of it."""
-    for name, (last, holder) in _newest_records(facts).items():
-        yield _knew(name, last, holder)
+    """Yield the newest black box record of each node that cannot report its guests itself."""
+    for name, (record, holder) in _newest_records(facts).items():
+        yield _knew(name, record, holder)
 
 
 def last_seen_guests(facts: ClusterFacts, node: str) -> dict[int, LastGuest]:
@@ -31,19 +31,24 @@ def last_seen_guests(facts: ClusterFacts, node: str) -> dict[int, LastGuest]:
 
 def _newest_records(facts: ClusterFacts) -> dict[str, tuple[LastSeen, NodeFacts]]:
     """Return the newest record of each node, and the node whose black box holds it."""
-    kept = [
-        (last, holder) for holder in facts.responding_nodes if holder.last_seen for last in holder.last_seen.value or ()
+    all_records = [
+        (record, holder)
+        for holder in facts.responding_nodes
+        if holder.last_seen
+        for record in holder.last_seen.value or ()
     ]
-    ours = [pair for pair in kept if not in_another(read_fingerprint(pair[0].fingerprint), facts.fingerprint)]
+    cluster_records = [
+        pair for pair in all_records if not in_another(read_fingerprint(pair[0].fingerprint), facts.fingerprint)
+    ]
     return {
         node.name: max(records, key=lambda pair: pair[0].at)
         for node in facts.nodes
-        if (records := [pair for pair in ours if pair[0].node == node.pve_name])
+        if (records := [pair for pair in cluster_records if pair[0].node == node.pve_name])
     }
 
 
 def agent_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield agents that are not ours, and boxes that would be of no use."""
+    """Yield findings for agents of another version and for black boxes that are stale or unreadable."""
     for node in facts.responding_nodes:
         if node.agent is None:
             continue
@@ -62,10 +67,10 @@ def agent_findings(facts: ClusterFacts) -> Iterator[Finding]:
 def _knew(name: str, last: LastSeen, holder: NodeFacts) -> Finding:
     machine = holder.machine.value
     when = f"{span(max(0.0, machine.clock - last.at))} ago" if machine else f"at {_moment(last.at)}"
-    running = sum(one.state == "running" for one in last.guests)
+    running = sum(guest.state == "running" for guest in last.guests)
     guests = count(len(last.guests), "guest")
     message = f"{name} had {guests} ({running} running) {when}, according to the black box on {holder.name}"
-    lines = [_guest(one) for one in sorted(last.guests, key=lambda one: (one.state != "running", one.vmid))]
+    lines = [_guest(guest) for guest in sorted(last.guests, key=lambda guest: (guest.state != "running", guest.vmid))]
     return BLACK_BOX_KNEW.finding(name, message, lines, node=holder.name, file=f"{LAST_SEEN}/{last.node}.zip")
 
 

@@ -1,4 +1,4 @@
-"""What is worked out of facts once, however many lanes ask for it."""
+"""A decorator that computes a value once per ``ClusterFacts``, however many lanes need it."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ T = TypeVar("T")
 
 
 def cached_per_facts(work_out: Callable[[ClusterFacts], T]) -> Callable[[ClusterFacts], T]:
-    """Let a function of the facts remember what it made of the last ones: one look serves hundreds of checks."""
+    """Cache the function's result for the most recent facts. Hundreds of checks may share one poll."""
     last: list[tuple[ClusterFacts, T]] = []
 
     def remembered(facts: ClusterFacts) -> T:
-        # By identity: comparing two looks would cost more than working it out again.
+        # Compare by identity: comparing two sets of facts by value costs more than recomputing the result.
         if not last or last[0][0] is not facts:
             last[:] = [(facts, work_out(facts))]
         return last[0][1]

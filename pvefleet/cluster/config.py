@@ -1,4 +1,4 @@
-"""Configuration: the copies of corosync.conf, the running versions, and hosts.toml against the nodelist."""
+"""Consistency of the corosync configuration: its copies, the running versions, and hosts.toml against the nodelist."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ from pvefleet.findings.config import (
 
 
 def running_version(node: NodeFacts) -> int | None:
-    """Return the config_version that the node's corosync runs, or None where it was not read."""
+    """Return the config_version that the node's corosync runs, or None if it was not read."""
     return node.cmap.value.int("totem.config_version") if node.cmap.value else None
 
 
 def agreed_version(facts: ClusterFacts) -> int | None:
-    """Return the one version that all nodes that could say run, or None."""
+    """Return the running config_version if all nodes that reported one agree, otherwise None."""
     versions = {version for node in facts.responding_nodes if (version := running_version(node)) is not None}
     return versions.pop() if len(versions) == 1 else None
 
 
 def config_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
-    """Yield differences between nodes, between files, and between file and running corosync."""
+    """Yield findings for differences between nodes, between files, and between a file and the running corosync."""
     record = conf_of_record(facts)
     removed = [node.name for node in facts.responding_nodes if was_removed(node, record)]
     for name in removed:
@@ -44,53 +44,56 @@ def config_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
         for node in facts.responding_nodes
         if node.name not in removed and (version := running_version(node)) is not None
     }
-    behind = [name for name, version in versions.items() if version < max(versions.values())]
-    if behind:
+    outdated = [name for name, version in versions.items() if version < max(versions.values())]
+    if outdated:
         evidence = [f"{name} runs config version {version}" for name, version in versions.items()]
         message = "the nodes run different versions of corosync.conf"
         files = {node.name: node.conf_running_file.value for node in facts.responding_nodes}
-        file, fix = files[behind[0]], ""
+        file, fix = files[outdated[0]], ""
         if file is not None and file.conf.config_version == max(versions.values()):
             fix = "The file is current but not loaded. Reload it on {node}: `corosync -t && corosync-cfgtool -R`"
-        yield CONF_VERSIONS_DIFFER.finding(facts.cluster or "cluster", message, evidence, fix=fix, node=behind[0])
+        yield CONF_VERSIONS_DIFFER.finding(facts.cluster or "cluster", message, evidence, fix=fix, node=outdated[0])
     for node in facts.responding_nodes:
-        yield from _files(node, told=node.name in behind)
+        yield from _files(node, told=node.name in outdated)
     yield from _left_over(facts, membership)
     yield from _inventory(facts, membership, removed)
 
 
 def _files(node: NodeFacts, *, told: bool) -> Iterator[Finding]:
-    """Yield how the node's two files and its corosync differ; *told*: that it runs an older version is said already."""
-    local, record = node.conf_running_file.value, node.conf_cluster_file.value
+    """Yield findings for differences between the node's two copies of corosync.conf and its running corosync.
+
+    *told* means that another finding already reports that the node runs an older version.
+    """
+    local_file, cluster_file = node.conf_running_file.value, node.conf_cluster_file.value
     running = running_version(node)
-    if local and record and local.digest != record.digest:
+    if local_file and cluster_file and local_file.digest != cluster_file.digest:
         evidence = [
-            f"/etc/pve/corosync.conf: version {record.conf.config_version}",
-            f"/etc/corosync/corosync.conf: version {local.conf.config_version}",
+            f"/etc/pve/corosync.conf: version {cluster_file.conf.config_version}",
+            f"/etc/corosync/corosync.conf: version {local_file.conf.config_version}",
         ]
         message = f"the local corosync.conf on {node.name} differs from the one in /etc/pve"
         yield CONF_COPIES_DIFFER.finding(node.name, message, evidence)
-    if local and running is not None and not told and local.conf.config_version != running:
-        written = local.conf.config_version
+    if local_file and running is not None and not told and local_file.conf.config_version != running:
+        written = local_file.conf.config_version
         message = f"corosync on {node.name} runs config version {running}, but corosync.conf has {written}"
         yield CONF_NOT_LOADED.finding(node.name, message)
 
 
 def _left_over(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
-    """Yield the directories of nodes that have left, by the copy of a node that has quorum."""
+    """Yield a finding for each directory in /etc/pve/nodes that belongs to a former node. Reads a quorate node."""
     record, viewers = conf_of_record(facts), membership.main.viewers if membership.main else ()
-    copies = [
+    quorate_nodes = [
         node
         for node in facts.responding_nodes
         if node.name in viewers and node.quorum.value and node.quorum.value.quorate
     ]
-    copy = next((node for node in copies if node.folders and node.folders.value), None)
-    if record is None or copy is None or copy.folders is None or copy.folders.value is None:
+    source = next((node for node in quorate_nodes if node.folders and node.folders.value), None)
+    if record is None or source is None or source.folders is None or source.folders.value is None:
         return
-    # One that was renamed has made itself a directory: it has to get its name back first.
+    # A renamed node creates a directory for its new name. The fix for that is to restore the hostname first.
     live = {node_name(node.machine.value.hostname) for node in facts.responding_nodes if node.machine.value}
-    for name in sorted(set(copy.folders.value) - live - {node.name for node in record.conf.nodes}):
-        owned = copy.guests_owned.value.guests if copy.guests_owned.value else ()
+    for name in sorted(set(source.folders.value) - live - {node.name for node in record.conf.nodes}):
+        owned = source.guests_owned.value.guests if source.guests_owned.value else ()
         guests = ", ".join(str(guest.vmid) for guest in owned if guest.node == name)
         message = f"/etc/pve/nodes/{name} exists, but {name} is not a node of the cluster"
         evidence = [f"guest configurations in this directory: {guests}"] if guests else []

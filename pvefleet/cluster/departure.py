@@ -1,6 +1,6 @@
-"""Since when is a node away, and for how long can it have had no quorum?
+"""When a node left the corosync membership, and for how long it has certainly been without quorum.
 
-By the memberships that the corosyncs of its peers have formed, the oldest first.
+Both are derived from the membership histories of the node's peers, which are ordered oldest first.
 """
 
 from __future__ import annotations
@@ -13,19 +13,19 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.departure import Formation
 
 _NOTICED = 10
-"""Seconds by which the members may differ in when they missed a node: one of them may be gone since."""
+"""Tolerance in seconds: members notice a loss at slightly different times, and one of them may have left since."""
 
 
 def died_at(facts: ClusterFacts, lost: str) -> int | None:
-    """Return since when a node is no member, at the latest, in whole seconds; None where no one can say.
+    """Return the latest time at which *lost* can have left the membership, in whole seconds, or None if unknown.
 
-    A node that was only cut off has gone on since: see :mod:`pvefleet.evidence.last_moment`.
+    A node that was only isolated has kept running after that time: see :mod:`pvefleet.evidence.last_moment`.
     """
     members = membership(facts)
     peer = members.by_name(lost)
     if peer is None or members.main is None:
         return None
-    ids = {one.name: one.nodeid for one in members.peers}
+    ids = {member.name: member.nodeid for member in members.peers}
     formed = {
         ids[node.name]: node.formations.value
         for node in facts.responding_nodes
@@ -36,50 +36,61 @@ def died_at(facts: ClusterFacts, lost: str) -> int | None:
 
 
 def still_away(facts: ClusterFacts, *, lost: str, since: int) -> Verdict:
-    """Has the node been away since then? If it was back meanwhile, it may have written for days, and no copy has it."""
-    now = died_at(facts, lost)
-    if now is None:
+    """Check that *lost* has been offline ever since the time *since*.
+
+    If the node was online in between, it may have written data for days that no replica contains.
+    """
+    left_at = died_at(facts, lost)
+    if left_at is None:
         return unmet(f"could not determine when {lost} left the corosync membership")
-    if now > since + _NOTICED:
+    if left_at > since + _NOTICED:
         return unmet(f"{lost} was online again after the plan was made and may have newer data: create a new plan")
     return MET
 
 
 def away_since(formed: Sequence[Formation], nodeid: int) -> float | None:
-    """Return since when a node is no member, at the latest, by one peer's memberships; None while it is one."""
+    """Return the latest time at which the node can have left one peer's membership, or None if it is a member."""
     since = None
-    for one in reversed(formed):
-        if nodeid in one.members:
+    for formation in reversed(formed):
+        if nodeid in formation.members:
             break
-        since = one.since
+        since = formation.since
     return since
 
 
 def missed_since(peers: Mapping[int, Sequence[Formation]], nodeid: int) -> float | None:
-    """Return since when none of the *peers* has had a node with it, at the latest; None where no one can say.
+    """Return the latest time at which the node can have left the last of the *peers*, or None if unknown.
 
-    The last one to lose it decides: a peer that was cut off itself has missed it for longer than the others. A peer
-    whose history begins after the node's end cannot tell when that was. It does not count if one that can tell went on
-    with it.
+    The last peer to lose the node decides, because a peer that was isolated itself lost the node earlier than the
+    others. A peer whose history starts after the node left does not know the time. Such a peer is ignored if it was in
+    the membership that another peer formed when it lost the node.
     """
-    lost = {peer: since for peer, formed in peers.items() if (since := away_since(formed, nodeid)) is not None}
-    knowing = {peer for peer in lost if any(nodeid in one.members for one in peers[peer])}
-    vouched = {member for peer in knowing for one in peers[peer] if one.since == lost[peer] for member in one.members}
-    return max((since for peer, since in lost.items() if peer in knowing or peer not in vouched), default=None)
+    lost_at = {peer: since for peer, formed in peers.items() if (since := away_since(formed, nodeid)) is not None}
+    witnesses = {peer for peer in lost_at if any(nodeid in formation.members for formation in peers[peer])}
+    vouched = {
+        member
+        for peer in witnesses
+        for formation in peers[peer]
+        if formation.since == lost_at[peer]
+        for member in formation.members
+    }
+    return max((since for peer, since in lost_at.items() if peer in witnesses or peer not in vouched), default=None)
 
 
 def without_quorum(peers: Sequence[tuple[float, Sequence[Formation]]], nodeid: int, votes: Mapping[int, int]) -> float:
-    """Return for how many seconds a node cannot have had quorum, not even with everybody who may have been with it.
+    """Return for how many seconds the node cannot have had quorum, even with every node that may have been with it.
 
-    A peer in a membership without the node vouches for its members: none of them was with the node. So survivors may
-    form as many memberships as they like, may even lose each other: what counts is whom none of them vouches for.
+    A peer in a membership without the node vouches for all members of that membership: none of them was with the node.
+    The surviving nodes may therefore form any number of memberships, and even lose each other. Only the votes of the
+    nodes that no peer vouches for can have counted for the node.
 
     Args:
-        peers: of each peer its clock when it was read, and its memberships. Only ages are compared: clocks may differ.
-        votes: of everybody who has any, by id.
+        peers: each peer's clock at the time it was read, and its membership history. Only ages are compared, because
+            the clocks may differ.
+        votes: the votes of every voter, by node ID.
     """
     needed = sum(votes.values()) // 2 + 1
-    histories = [[(max(0.0, clock - one.since), one) for one in formed] for clock, formed in peers]
+    histories = [[(max(0.0, clock - formation.since), formation) for formation in formed] for clock, formed in peers]
     reached = 0.0
     for age in sorted({age for history in histories for age, _ in history}):
         vouched: set[int] = set()
@@ -88,17 +99,20 @@ def without_quorum(peers: Sequence[tuple[float, Sequence[Formation]]], nodeid: i
             if nodeid in members:
                 return reached
             vouched |= members
-        if sum(count for one, count in votes.items() if one not in vouched) >= needed:
+        if sum(count for voter, count in votes.items() if voter not in vouched) >= needed:
             return reached
         reached = age
     return reached
 
 
 def _vouched(history: Sequence[tuple[float, Formation]], age: float) -> frozenset[int]:
-    """Return who was surely with a peer from *age* seconds ago until its next membership; nobody before the first."""
+    """Return the nodes that were certainly with a peer from *age* seconds ago until its next membership.
+
+    The result is empty if *age* is before the start of the peer's history.
+    """
     joined: frozenset[int] = frozenset()
-    for formed, one in reversed(history):
-        if formed >= age:
-            return one.members - joined
-        joined = one.joined
+    for formation_age, formation in reversed(history):
+        if formation_age >= age:
+            return formation.members - joined
+        joined = formation.joined
     return frozenset()

@@ -1,4 +1,4 @@
-"""Expected votes set by hand: who is away, is that proven, and does the rest still stand as it was planned?"""
+"""Checks for lowering expected votes: which nodes are offline, their evidence, and whether the plan still holds."""
 
 from __future__ import annotations
 
@@ -21,26 +21,26 @@ from pvefleet.findings.expected import (
 
 
 def present(facts: ClusterFacts) -> tuple[str, ...]:
-    """Return the members of the partition that speaks for the cluster, by their names in hosts.toml."""
+    """Return the members of the main partition, by their names in hosts.toml."""
     members = membership(facts)
-    return tuple(members.name_of(one) for one in sorted(members.main.members)) if members.main else ()
+    return tuple(members.name_of(nodeid) for nodeid in sorted(members.main.members)) if members.main else ()
 
 
 def absent(facts: ClusterFacts) -> tuple[str, ...]:
-    """Return the nodes of the nodelist that are not members of that partition."""
-    here = set(present(facts))
-    return tuple(peer.name for peer in membership(facts).peers if peer.name not in here)
+    """Return the nodes in the nodelist that are not members of the main partition."""
+    online = set(present(facts))
+    return tuple(peer.name for peer in membership(facts).peers if peer.name not in online)
 
 
 def view(facts: ClusterFacts) -> QuorumStatus | None:
-    """Return what the first node of that partition sees."""
+    """Return the quorum status that the first node of the main partition reports."""
     members = membership(facts)
     viewers = members.main.viewers if members.main else ()
     return next((node.quorum.value for node in facts.responding_nodes if node.name in viewers), None)
 
 
 def expected_findings(facts: ClusterFacts, wanted: int) -> Iterator[Finding]:
-    """Yield what speaks against expecting *wanted* votes; takes facts with the proofs of every absent node."""
+    """Yield the pre-check findings for setting expected votes to *wanted*. Requires evidence for each offline node."""
     subject = facts.cluster or "cluster"
     status = view(facts)
     if status is None:
@@ -66,26 +66,26 @@ def expected_findings(facts: ClusterFacts, wanted: int) -> Iterator[Finding]:
 
 
 def members_are(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
-    """Are the members still exactly these?"""
-    now = present(facts)
-    if set(now) == set(names):
+    """Check that the members of the main partition are still exactly *names*."""
+    current = present(facts)
+    if set(current) == set(names):
         return MET
-    return unmet(f"the corosync membership has changed and is now {', '.join(now) or 'empty'}")
+    return unmet(f"the corosync membership has changed and is now {', '.join(current) or 'empty'}")
 
 
 def absent_proven(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
-    """Is every one of these nodes still proven down?"""
+    """Check that every node in *names* is still confirmed down."""
     proofs = {proof.node: proof for proof in facts.proofs}
     for name in names:
         proof = proofs.get(name)
         if proof is None or not proof.suffices:
-            why = proof.findings[0].message if proof and proof.findings else "it was not checked for signs of life"
-            return unmet(f"{name} is not confirmed down: {why}")
+            reason = proof.findings[0].message if proof and proof.findings else "it was not checked for signs of life"
+            return unmet(f"{name} is not confirmed down: {reason}")
     return MET
 
 
 def expects(facts: ClusterFacts, *, votes: int, names: Sequence[str]) -> Verdict:
-    """Do all of these nodes expect so many votes?"""
+    """Check that every node in *names* reports *votes* as its expected votes."""
     views = {node.name: node.quorum.value for node in facts.nodes}
     for name in names:
         status = views.get(name)
@@ -97,13 +97,13 @@ def expects(facts: ClusterFacts, *, votes: int, names: Sequence[str]) -> Verdict
 
 
 def dropped(facts: ClusterFacts, *, votes: int) -> bool:
-    """Does corosync expect another number of votes than was set? Not where nobody says so."""
+    """Return whether corosync's expected votes differ from the *votes* that were set. False if that is unknown."""
     status = view(facts)
     return status is not None and status.expected_votes != votes
 
 
 def quorate(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
-    """Do all of these nodes have quorum?"""
+    """Check that every node in *names* is quorate."""
     views = {node.name: node.quorum.value for node in facts.nodes}
     for name in names:
         status = views.get(name)
@@ -115,15 +115,15 @@ def quorate(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
 
 
 def all_back(facts: ClusterFacts) -> Verdict:
-    """Is every node of the nodelist a member? Only then does the sum of the nodelist cost nobody quorum."""
-    away = absent(facts)
-    if away:
-        return unmet(f"restoring expected votes could cause a loss of quorum; still offline: {', '.join(away)}")
+    """Check that every node in the nodelist is a member. Only then can restoring expected votes not cost quorum."""
+    offline = absent(facts)
+    if offline:
+        return unmet(f"restoring expected votes could cause a loss of quorum; still offline: {', '.join(offline)}")
     return cluster_health.everyone_read(facts)
 
 
 def configured_votes(facts: ClusterFacts) -> int | None:
-    """Return the votes of all nodes and the QDevice by the newest corosync.conf; None where none was read."""
+    """Return the votes of all nodes and the QDevice in the newest corosync.conf, or None if no copy was read."""
     record = conf_of_record(facts)
     if record is None:
         return None

@@ -1,4 +1,4 @@
-"""Every guest once, what the nodes do not agree on, and the machines outside the cluster with their own guests."""
+"""The guest inventory: each guest once, disagreements between nodes, and hosts outside the cluster with guests."""
 
 from __future__ import annotations
 
@@ -11,22 +11,22 @@ from pvefleet.cluster.status import GuestState
 
 @dataclass(frozen=True, slots=True)
 class Guest:
-    """One guest.
+    """A VM or container.
 
     Attributes:
         type: ``qemu`` or ``lxc``.
-        node: its owner, by the name in hosts.toml.
-        name: empty where it has none, None where nobody could say.
-        state, detail: what it is doing, by its owner, and the native word for that.
-        conf: None where none was read or understood.
-        problem: why the configuration was not understood; empty where it was, or where there was none to read.
-        config_from: the node whose copy that is; empty without one.
-        looked_for: without a copy: was its place looked at, and nothing found?
-        pool: empty where it is in none, None where nobody could say.
-        ha_managed: is it under HA? None where nobody could say.
-        at_work: does a task work on it? None where its owner's tasks were not seen.
-        owner_down: is its owner no member for any node that was read?
-        outside: how its owner stands to the cluster, where that is outside it; None for a guest of a member.
+        node: the node that owns the guest, by its name in hosts.toml.
+        name: empty if the guest has no name, None if the name is unknown.
+        state, detail: the guest's state according to its owner, and Proxmox VE's own term for that state.
+        conf: the guest's configuration; None if it was not read or could not be parsed.
+        problem: the parse error of the configuration; empty if it was parsed or if there was none to read.
+        config_from: the node from which the configuration was read; empty if it was not read.
+        looked_for: if there is no configuration, whether its directory was read and the file was missing.
+        pool: empty if the guest is in no pool, None if that is unknown.
+        ha_managed: whether the guest is an HA resource; None if that is unknown.
+        at_work: whether a task is running on the guest; None if the owner's tasks were not read.
+        owner_down: whether the owner is missing from the membership of every responding node.
+        outside: the owner's relation to the cluster if the owner is outside it; None for a guest on a member.
     """
 
     vmid: int
@@ -47,17 +47,18 @@ class Guest:
 
     @property
     def lock(self) -> str | None:
-        """Its lock; empty without one, None where no configuration was read."""
+        """The guest's lock; empty if it is not locked, None if its configuration was not read."""
         return None if self.conf is None else self.conf.get("lock") or ""
 
 
 @dataclass(frozen=True, slots=True)
 class Dispute:
-    """A guest of which nodes say different things.
+    """A guest about which the nodes disagree.
 
     Attributes:
-        apart: do nodes of different partitions disagree? Else it may just have changed while they were read.
-        views: node name and what it says, a line each.
+        apart: whether the nodes that disagree are in different partitions. If not, the guest may simply have changed
+            during the poll.
+        views: one line per node, with its name and what it reports.
     """
 
     vmid: int
@@ -67,11 +68,11 @@ class Dispute:
 
 @dataclass(frozen=True, slots=True)
 class OutsideMachine:
-    """A machine outside the cluster, with the guests that are its own.
+    """A host outside the cluster, with its own guests.
 
     Attributes:
-        own: what it has. Guests that are the cluster's as well, left there by a removal, are among them.
-        apart: its guests, without those of the cluster's that run there.
+        own: the host's full inventory. It includes guests of the cluster that were left behind when it was removed.
+        apart: the host's guests, without the cluster's guests that run there.
     """
 
     name: str
@@ -82,15 +83,16 @@ class OutsideMachine:
 
 @dataclass(frozen=True, slots=True)
 class GuestInventory:
-    """The guests, and what the nodes do not agree on.
+    """All guests, and the disagreements between nodes about them.
 
     Attributes:
-        known: did at least one node say which guests there are?
-        pools: every pool; None where no node could say.
+        known: whether at least one node reported the guest list.
+        pools: all pools; None if no node reported them.
         owners: guests whose owner is disputed.
-        copies: guests whose configuration is not the same everywhere.
-        twice: guests that run on several nodes, with these.
-        ghosts: guests that run on a node which does not have their configuration, or is outside the cluster, with it.
+        copies: guests whose configuration differs between nodes.
+        twice: guests that run on several nodes, each with those nodes.
+        ghosts: guests that run on a node that does not own their configuration or is outside the cluster, each with
+            that node.
     """
 
     guests: tuple[Guest, ...]

@@ -1,4 +1,4 @@
-"""Reports of ``ha.status``, ``ha.rules`` and ``ha.groups``: what table and JSON render."""
+"""The reports of ``ha.status``, ``ha.rules`` and ``ha.groups``."""
 
 from __future__ import annotations
 
@@ -9,82 +9,82 @@ from pvefleet.cluster.report import ClusterReport, QuorumRow
 
 
 class HaState(StrEnum):
-    """What HA as a whole does."""
+    """The overall state of HA."""
 
     NEVER_USED = "never-used"
-    """No guest is under HA and none ever was."""
+    """There are no HA resources, and there never were any."""
     IDLE = "idle"
-    """No guest is under HA any more, and no watchdog is held."""
+    """There are no HA resources any more, and no watchdog is armed."""
     ARMED = "armed"
-    """Guests are under HA: nodes that carry them reset themselves when they lose quorum."""
+    """There are HA resources. A node that runs any of them fences itself if it loses quorum."""
     DISARMING = "disarming"
     DISARMED = "disarmed"
-    """Switched off for a time: nothing is started elsewhere, no node resets itself."""
+    """HA is temporarily disabled: no resource is recovered, and no node fences itself."""
     UNKNOWN = "unknown"
-    """No copy of the HA files was read."""
+    """The HA files could not be read on any node."""
 
 
 class ManagerState(StrEnum):
-    """What the HA manager (CRM master) does, by its last sign of life."""
+    """The state of the CRM master, judged by its last status update."""
 
     ACTIVE = "active"
     IDLE = "idle"
-    """No guest is under HA: it may rest."""
+    """There are no HA resources, so the CRM does not need to update its status."""
     SILENT = "silent"
-    """Its last round is too long ago: it is dead, stopped, or without quorum."""
+    """The last status update is too old: the CRM has crashed, was stopped, or has no quorum."""
     NONE = "none"
-    """There is none."""
+    """There is no master."""
     UNKNOWN = "unknown"
-    """No copy of manager_status was read."""
+    """The file manager_status could not be read on any node."""
 
 
 class Verdict(StrEnum):
-    """How well the place of a guest agrees with a rule or a group, computed here: PVE itself does not tell."""
+    """How well a guest's placement complies with a rule or group. pvefleet computes this; Proxmox VE does not."""
 
     SATISFIED = "satisfied"
     BEST_EFFORT = "best-effort"
-    """It is where the rule allows, but not where it prefers."""
+    """The guest is on an allowed node, but not on a preferred one."""
     VIOLATED = "violated"
-    """It is where the rule forbids."""
+    """The guest is on a node that the rule forbids."""
     NOT_RUNNING = "not-running"
-    """There is nothing to hold: no guest of the rule runs."""
+    """The rule has no effect, because none of its guests is running."""
     IGNORED = "ignored"
-    """The HA manager does not follow it."""
+    """The CRM does not apply the rule."""
     DISABLED = "disabled"
-    """The operator switched it off."""
+    """The operator has disabled the rule."""
     UNKNOWN = "unknown"
-    """It was not seen where the guest is."""
+    """The guest's node is unknown."""
 
 
 class RuleKind(StrEnum):
-    """What a rule speaks of."""
+    """The type of a placement rule."""
 
     GROUP = "group"
-    """Up to Proxmox VE 8: a guest and its nodes."""
+    """An HA group, which binds guests to nodes up to Proxmox VE 8."""
     NODE_AFFINITY = "node-affinity"
-    """Guests and nodes."""
+    """Binds guests to nodes."""
     RESOURCE_AFFINITY = "resource-affinity"
-    """Guests among themselves: together or apart."""
+    """Keeps guests together or apart."""
     OTHER = "other"
-    """A type that is not known here."""
+    """A type that pvefleet does not know."""
 
 
 class Maintenance(StrEnum):
-    """How far a node is in its maintenance."""
+    """The stage of a node's HA maintenance mode."""
 
     NO = "no"
     REQUESTED = "requested"
-    """Asked for, but the node's agent has not taken it up."""
+    """Maintenance was requested, but the node's LRM has not entered it yet."""
     DRAINING = "draining"
-    """Taken up, but guests are still there, or the watchdog still runs."""
+    """The LRM is in maintenance mode, but HA resources remain on the node or its watchdog is still armed."""
     DRAINED = "drained"
-    """No guest of HA is left and the watchdog is closed: the node cannot reset itself."""
+    """No HA resource remains and the watchdog is closed, so the node cannot fence itself."""
     LEAVING = "leaving"
 
 
 @dataclass(frozen=True, slots=True)
 class NodePriority:
-    """A node of a rule or group; higher is preferred, unset counts as 0."""
+    """A node in a rule or group. A higher priority is preferred; an unset priority counts as 0."""
 
     node: str
     priority: int
@@ -92,13 +92,13 @@ class NodePriority:
 
 @dataclass(frozen=True, slots=True)
 class Placement:
-    """One rule or group against one guest.
+    """The compliance of one guest with one rule or group.
 
     Attributes:
-        name: the rule's or the group's.
+        name: the name of the rule or group.
         kind: see :class:`RuleKind`.
         verdict: see :class:`Verdict`.
-        reason: why, where it is not simply satisfied.
+        reason: the explanation, unless the rule is simply satisfied.
     """
 
     name: str
@@ -109,23 +109,23 @@ class Placement:
 
 @dataclass(frozen=True, slots=True)
 class HaServiceRow:
-    """One guest under HA.
+    """An HA resource.
 
     Attributes:
-        sid: ``vm:100``.
+        sid: the resource ID, such as ``vm:100``.
         type: ``vm`` or ``ct``.
-        vmid: its number.
-        state: in the words of ``ha-manager status``.
-        crm_state: the manager's own word; None where it does not know the guest.
-        node: where it is, by the manager, else by its configuration file; None where it does not exist.
-        target: where it is going.
-        requested: what is wanted of it; None where it is not configured any more.
-        verdict: the worst of ``placements``; None where no rule and no group speaks of it.
-        placements: each rule and group that does.
-        max_restart, max_relocate: how often a failed start is tried again, here and elsewhere.
-        failback: does it return to a better node?
-        moving_seconds: how long its migration has been running; None where none was seen.
-        comment: the operator's.
+        vmid: the guest's ID.
+        state: the state as ``ha-manager status`` shows it.
+        crm_state: the state in the manager status; None if the CRM does not know the resource.
+        node: the guest's node according to the CRM, or else to its configuration file; None if it does not exist.
+        target: the node to which the guest is moving.
+        requested: the requested state; None if the resource is no longer configured.
+        verdict: the worst verdict in ``placements``; None if no rule or group applies to the resource.
+        placements: one entry for each rule and group that applies.
+        max_restart, max_relocate: how often a failed start is retried on the same node and on other nodes.
+        failback: whether the resource migrates back to a node with a higher priority.
+        moving_seconds: how long its migration has been running; None if no migration was found.
+        comment: the operator's comment.
     """
 
     sid: str
@@ -147,20 +147,20 @@ class HaServiceRow:
 
 @dataclass(frozen=True, slots=True)
 class HaNodeRow:
-    """One node as HA sees it.
+    """The HA state of a node.
 
     Attributes:
-        name: its name.
-        state: the manager's word: ``online``, ``maintenance``, ``unknown``, ``fence``, ``gone``; None for no word.
-        agent: what its agent (LRM) does, in one word or two.
-        agent_state, agent_mode: the agent's own words.
-        agent_age_seconds: since its last round, by the node's own clock where it was read.
-        maintenance: see :class:`Maintenance`; None where nobody could say.
-        services: guests of HA on it.
-        active: those of them that count as active, also such as are on their way to it.
-        watchdog_armed: is the watchdog held there, by its marker? None where the node was not read.
-        watchdog_driver: what the kernel calls the device.
-        crm, lrm, watchdog_mux: what systemd says of the daemons.
+        name: the node's name.
+        state: ``online``, ``maintenance``, ``unknown``, ``fence`` or ``gone``; None if the CRM reports no state.
+        agent: a summary of the LRM's state, in one or two words.
+        agent_state, agent_mode: the state and mode that the LRM reports.
+        agent_age_seconds: the age of the LRM's last status update, by the node's own clock if the node was read.
+        maintenance: see :class:`Maintenance`; None if unknown.
+        services: the number of HA resources on the node.
+        active: the number of active HA resources, including those that are moving to the node.
+        watchdog_armed: whether the watchdog marker shows an armed watchdog; None if the node was not read.
+        watchdog_driver: the kernel's name for the watchdog device.
+        crm, lrm, watchdog_mux: the systemd states of these services.
     """
 
     name: str
@@ -181,19 +181,20 @@ class HaNodeRow:
 
 @dataclass(frozen=True, slots=True)
 class HaRuleRow:
-    """One rule.
+    """An HA rule.
 
     Attributes:
-        name: its name.
+        name: the rule's name.
         kind: see :class:`RuleKind`.
-        type: as the file calls it.
-        affinity: ``positive`` or ``negative``; None where the rule has none.
-        strict: for node affinity: are its guests restricted to the nodes? None for rules among guests, always strict.
-        nodes: of a node affinity rule.
-        resources: the guests it names.
-        verdict: the worst over its guests.
-        reasons: what makes it that.
-        comment: the operator's.
+        type: the type as written in rules.cfg.
+        affinity: ``positive`` or ``negative``; None if the rule has no affinity.
+        strict: whether a node affinity rule restricts its resources to its nodes. None for a resource affinity rule,
+            which is always strict.
+        nodes: the nodes of a node affinity rule.
+        resources: the resources that the rule lists.
+        verdict: the worst verdict among the rule's resources.
+        reasons: the explanations of the verdict.
+        comment: the operator's comment.
     """
 
     name: str
@@ -210,17 +211,17 @@ class HaRuleRow:
 
 @dataclass(frozen=True, slots=True)
 class HaGroupRow:
-    """One group (up to Proxmox VE 8, or not migrated yet).
+    """An HA group. Groups exist up to Proxmox VE 8, and afterwards until they are migrated to rules.
 
     Attributes:
-        name: its name.
-        nodes: with their priorities.
-        restricted: are its guests restricted to the nodes?
-        nofailback: do they stay where they are when a better node comes back?
-        resources: the guests that name it.
-        verdict: the worst over its guests.
-        reasons: what makes it that.
-        comment: the operator's.
+        name: the group's name.
+        nodes: the nodes and their priorities.
+        restricted: whether the group's resources may run only on its nodes.
+        nofailback: whether the resources stay where they are when a node with a higher priority returns.
+        resources: the resources that are assigned to the group.
+        verdict: the worst verdict among the group's resources.
+        reasons: the explanations of the verdict.
+        comment: the operator's comment.
     """
 
     name: str
@@ -235,7 +236,7 @@ class HaGroupRow:
 
 @dataclass(frozen=True, slots=True)
 class FailoverRow:
-    """A guest that HA started again elsewhere: when (UTC ISO 8601), which, from where to where."""
+    """A recovery by HA: its time (UTC, ISO 8601), the resource, and the source and target nodes."""
 
     at: str
     sid: str
@@ -245,16 +246,16 @@ class FailoverRow:
 
 @dataclass(frozen=True, slots=True)
 class HaManagerRow:
-    """The HA manager.
+    """The CRM master.
 
     Attributes:
-        node: where it runs, or ran last.
+        node: the current master, or else the last one.
         state: see :class:`ManagerState`.
-        age_seconds: since its last round, by its own clock where its node was read.
-        commands_waiting: orders that it has not taken yet; None where they were not read.
-        shutdown_policy: what happens to guests when their node shuts down.
-        scheduling: how nodes are chosen.
-        seen_by: the node whose copy of the files this is; empty where none was read.
+        age_seconds: the age of the last status update, by the master's own clock if that node was read.
+        commands_waiting: the number of queued CRM commands; None if the queue was not read.
+        shutdown_policy: what HA does with resources when their node shuts down.
+        scheduling: the scheduler mode by which the CRM selects nodes.
+        seen_by: the node from which the HA files were read; empty if they were not read.
     """
 
     node: str | None
@@ -268,7 +269,7 @@ class HaManagerRow:
 
 @dataclass(frozen=True, slots=True)
 class StateCount:
-    """How many guests are in one state."""
+    """The number of HA resources in one state."""
 
     state: str
     count: int
@@ -276,17 +277,17 @@ class StateCount:
 
 @dataclass(frozen=True, slots=True)
 class HaSummary:
-    """HA in one line.
+    """A one-line summary of HA.
 
     Attributes:
         state: see :class:`HaState`.
-        disarm_mode: ``freeze`` or ``ignore`` while it is disarmed.
-        manager: the manager's node.
+        disarm_mode: ``freeze`` or ``ignore`` while HA is disarmed.
+        manager: the master node.
         manager_state: see :class:`ManagerState`.
-        manager_age_seconds: since its last round.
-        services: guests under HA; None where that was not read.
-        states: how many are in which state, the most frequent first.
-        violated: guests that are where a rule forbids it.
+        manager_age_seconds: the age of the master's last status update.
+        services: the number of HA resources; None if they were not read.
+        states: the number of resources in each state, the most frequent state first.
+        violated: the number of resources whose placement violates a rule.
     """
 
     state: HaState
@@ -301,15 +302,15 @@ class HaSummary:
 
 @dataclass(frozen=True, slots=True)
 class HaReport(ClusterReport):
-    """The whole of ``ha.status``.
+    """The report of ``ha.status``.
 
     Attributes:
-        quorum: as ``cluster.status`` has it.
-        summary: HA in one line.
-        manager: the manager.
-        last_failover: by the managers' journals; None where they name none.
-        failovers_seen: names of the nodes whose journal was read for it.
-        groups, services, rules, nodes: one row each.
+        quorum: the same as in ``cluster.status``.
+        summary: a one-line summary of HA.
+        manager: the CRM master.
+        last_failover: the last recovery in the CRM journals; None if they contain none.
+        failovers_seen: the nodes whose journals were searched for recoveries.
+        groups, services, rules, nodes: one row for each group, HA resource, rule and node.
     """
 
     about = "HA"
@@ -327,7 +328,7 @@ class HaReport(ClusterReport):
 
 @dataclass(frozen=True, slots=True)
 class HaRulesReport(ClusterReport):
-    """The whole of ``ha.rules``: every rule with its verdict for each guest, and what is wrong with rules."""
+    """The report of ``ha.rules``: each rule with its verdict for each resource, and the findings about rules."""
 
     about = "HA rules"
 
@@ -338,10 +339,10 @@ class HaRulesReport(ClusterReport):
 
 @dataclass(frozen=True, slots=True)
 class HaGroupsReport(ClusterReport):
-    """The whole of ``ha.groups``: every group with its verdict for each guest, and what is wrong with groups.
+    """The report of ``ha.groups``: each group with its verdict for each resource, and the findings about groups.
 
     Attributes:
-        migrated: has this cluster rules instead of groups? None where no node could say.
+        migrated: whether the cluster uses rules instead of groups; None if unknown.
     """
 
     about = "HA groups"

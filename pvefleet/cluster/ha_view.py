@@ -1,4 +1,4 @@
-"""HA as one picture: the copy of the files that speaks for the cluster, and every node's agent by its own clock."""
+"""A cluster-wide model of HA: one authoritative copy of the HA files, and the state of each node's LRM."""
 
 from __future__ import annotations
 
@@ -19,23 +19,24 @@ from pvefleet.facts.ha import HaFiles, HaUnits, Watchdog
 from pvefleet.facts.observation import ProblemKind
 
 SILENT_SECONDS = 30.0
-"""A manager or an agent that has not reported for longer is taken for dead, as ``ha-manager status`` does."""
+"""A CRM or LRM whose status is older than this is presumed dead, as in ``ha-manager status``."""
 DRIFT_SECONDS = 2.0
-"""A report further in the future than this is the work of a wrong clock, as ``ha-manager status`` has it."""
+"""A timestamp further in the future than this indicates a wrong clock, as in ``ha-manager status``."""
 RULES_SINCE = 9
-"""The first major version of Proxmox VE whose HA manager has rules in place of groups."""
+"""The first major version of Proxmox VE that has HA rules instead of HA groups."""
 
 GroupOrRule = TypeVar("GroupOrRule", HaGroup, HaRule)
 
 
 @dataclass(frozen=True, slots=True)
 class Agent:
-    """One node as far as HA is concerned. What was not read is None.
+    """The HA state of one node: its LRM, watchdog and services. A value that was not read is None.
 
     Attributes:
-        member: is it in the partition that speaks for the cluster?
-        quorate: does the node itself see quorum?
-        age: seconds since its last round, by its own clock where it was read, else by the speaker's.
+        member: whether the node is in the main partition.
+        quorate: whether the node reports itself as quorate.
+        age: seconds since the LRM's last status update, by the node's own clock if the node was read, otherwise by
+            the clock of the node from which the HA files were read.
     """
 
     name: str
@@ -48,23 +49,25 @@ class Agent:
 
     @property
     def fresh(self) -> bool:
-        """Is its report new enough to be believed?"""
+        """Whether the LRM status is recent enough to be trusted."""
         return self.age is not None and self.age <= SILENT_SECONDS
 
 
 @dataclass(frozen=True, slots=True)
 class HaView:
-    """HA as the speaking node's copy of the files has it. What was not read is None.
+    """The state of HA according to one node's copy of the HA files. A value that was not read is None.
+
+    All node names are the names in hosts.toml.
 
     Attributes:
-        speaker: the node whose copy it is, or empty. It and all others have their names in hosts.toml.
-        quorate: has the speaker's partition quorum?
-        manager_age: seconds since the manager's last round, by its own clock where its node was read.
-        resources: the configured guests, by sid.
-        services: the guests the manager deals with, by sid.
-        node_states: the manager's word for each node.
-        guests: number to node and type, by the guest list of the speaker.
-        majors: the major version of Proxmox VE on each node that was read.
+        speaker: the node from which the files were read; empty if they were not read.
+        quorate: whether that node's partition is quorate.
+        manager_age: seconds since the CRM's last status update, by the master's own clock if that node was read.
+        resources: the configured HA resources, by resource ID.
+        services: the resources in the manager status, by resource ID.
+        node_states: each node's state in the manager status.
+        guests: each guest's node and type by VMID, from the guest list of the same node.
+        majors: the major version of Proxmox VE on each responding node.
     """
 
     speaker: str
@@ -83,22 +86,25 @@ class HaView:
 
     @property
     def nodes(self) -> frozenset[str]:
-        """The nodes of the cluster: those that the manager knows, else all that were named."""
+        """The cluster's nodes: those in the manager status or, if it lists none, all known nodes."""
         return frozenset(self.node_states) or frozenset(agent.name for agent in self.agents)
 
     @property
     def used(self) -> bool:
-        """Is any guest under HA, by the files that were read?"""
+        """Whether the files that were read contain any HA resource."""
         return bool(self.resources) or bool(self.services)
 
     @property
     def managed(self) -> bool:
-        """Does a manager report?"""
+        """Whether a CRM master is updating its status."""
         return self.manager_age is not None and self.manager_age <= SILENT_SECONDS
 
     @property
     def available(self) -> frozenset[str] | None:
-        """The nodes that HA would start a guest on: those it calls online, else the members; None: nobody could say."""
+        """The nodes on which HA could start a guest, or None if unknown.
+
+        These are the nodes that the CRM reports as online or, without an active CRM, the corosync members.
+        """
         if self.managed and self.node_states:
             return frozenset(node for node, state in self.node_states.items() if state == "online")
         if all(agent.member is None for agent in self.agents):
@@ -107,40 +113,40 @@ class HaView:
 
     @property
     def all_know_rules(self) -> bool | None:
-        """Has every node that was read a release with rules? None where none says its version."""
+        """Whether every responding node runs a version that has HA rules; None if no version was read."""
         return min(self.majors.values()) >= RULES_SINCE if self.majors else None
 
     @property
     def reads_rules(self) -> bool | None:
-        """Does the manager follow rules? By the version of its node, else by that of all nodes if it is one."""
+        """Whether the CRM applies rules, judged by the master's version or else by the version that all nodes share."""
         major = self.majors.get(self.manager.master_node or "") if self.manager else None
         if major is None and len(set(self.majors.values())) == 1:
             major = next(iter(self.majors.values()))
         return None if major is None else major >= RULES_SINCE
 
     def owner(self, vmid: int | None) -> tuple[str, str] | None:
-        """Return node and type of a guest; None where it does not exist, or that was not read."""
+        """Return the node and type of a guest, or None if it does not exist or the guest list was not read."""
         return None if vmid is None or self.guests is None else self.guests.get(vmid)
 
 
 def ha_view(facts: ClusterFacts, members: Membership) -> HaView:
-    """Return HA as one picture; empty where no copy of the files was read."""
-    known = _known(facts)
-    if members not in known:
-        known[members] = _ha_view(facts, members)
-    return known[members]
+    """Return the cluster-wide HA model. It is empty if the HA files could not be read on any node."""
+    cache = _known(facts)
+    if members not in cache:
+        cache[members] = _ha_view(facts, members)
+    return cache[members]
 
 
 @cached_per_facts
 def _known(_facts: ClusterFacts) -> dict[Membership, HaView]:
-    """Return the views that were built from these facts. The gate of every guest's lane asks for one."""
+    """Return the cache of the models built from these facts. The gate of every guest's lane needs the model."""
     return {}
 
 
 def _ha_view(facts: ClusterFacts, members: Membership) -> HaView:
     aliases = {node.pve_name: node.name for node in facts.nodes if node.pve_name != node.name}
-    speaking = _speaking_node(facts, members)
-    files = _files(speaking)
+    source = _speaking_node(facts, members)
+    files = _files(source)
     manager = _manager(files, aliases)
     resources = files.resources.value if files else None
     agents = _agents(facts, members, files, manager, aliases)
@@ -148,24 +154,24 @@ def _ha_view(facts: ClusterFacts, members: Membership) -> HaView:
     groups = files.groups.value if files else None
     rules = files.rules.value if files else None
     return HaView(
-        speaker=speaking.name if speaking else "",
+        speaker=source.name if source else "",
         quorate=members.main.quorate if members.main else None,
         files=files,
         manager=manager,
         manager_age=_manager_age(facts, files, manager),
-        resources=None if resources is None else {one.sid: one for one in resources},
-        services={one.sid: one for one in manager.services} if manager else {},
-        groups=None if groups is None else {one.name: _renamed(one, aliases) for one in groups},
-        rules=None if rules is None else tuple(_renamed(one, aliases) for one in rules),
+        resources=None if resources is None else {resource.sid: resource for resource in resources},
+        services={service.sid: service for service in manager.services} if manager else {},
+        groups=None if groups is None else {group.name: _renamed(group, aliases) for group in groups},
+        rules=None if rules is None else tuple(_renamed(rule, aliases) for rule in rules),
         node_states=dict(manager.node_status) if manager else {},
-        guests=_guests(facts, speaking, aliases),
+        guests=_guests(facts, source, aliases),
         agents=agents,
         majors={node.name: major for node in facts.responding_nodes if (major := _major(node)) is not None},
     )
 
 
 def _speaking_node(facts: ClusterFacts, members: Membership) -> NodeFacts | None:
-    """Return the first node that has the HA files: of the quorate partition if there is one."""
+    """Return the first node on which the HA files were read, preferring the quorate partition."""
     ranked = [name for part in members.partitions for name in part.viewers]
     by_name = {node.name: node for node in facts.responding_nodes}
     ordered = [by_name[name] for name in ranked] + [
@@ -189,12 +195,12 @@ def _manager(files: HaFiles | None, aliases: Mapping[str, str]) -> ManagerStatus
         maintenance_requested=tuple(aliases.get(node, node) for node in manager.maintenance_requested),
         services=tuple(
             replace(
-                one,
-                node=aliases.get(one.node, one.node),
-                target=aliases.get(one.target, one.target) if one.target else None,
-                maintenance_node=aliases.get(one.maintenance_node or "", one.maintenance_node),
+                service,
+                node=aliases.get(service.node, service.node),
+                target=aliases.get(service.target, service.target) if service.target else None,
+                maintenance_node=aliases.get(service.maintenance_node or "", service.maintenance_node),
             )
-            for one in manager.services
+            for service in manager.services
         ),
     )
 
@@ -223,16 +229,16 @@ def _agents(
     by_name = {node.name: node for node in facts.nodes}
     known = manager.node_status if manager else ()
     names = (*by_name, *(peer.name for peer in members.peers), *(node for node, _ in known))
-    theirs = {aliases.get(node, node): seen.value for node, seen in files.agents} if files else {}
+    lrm_statuses = {aliases.get(node, node): seen.value for node, seen in files.agents} if files else {}
     ids = {peer.name: peer.nodeid for peer in members.peers}
     agents = []
     for name in dict.fromkeys(names):
         node = by_name.get(name)
-        own = _files(node)
-        status, clock = theirs.get(name), files.clock if files else 0.0
-        if node and own:
-            written = next((seen.value for pve_name, seen in own.agents if pve_name == node.pve_name), None)
-            status, clock = written or status, own.clock
+        own_files = _files(node)
+        status, clock = lrm_statuses.get(name), files.clock if files else 0.0
+        if node and own_files:
+            written = next((seen.value for pve_name, seen in own_files.agents if pve_name == node.pve_name), None)
+            status, clock = written or status, own_files.clock
         agents.append(
             Agent(
                 name=name,
@@ -248,24 +254,29 @@ def _agents(
 
 
 def _quorate(node: NodeFacts) -> bool | None:
-    """Say whether a node sees quorum; one whose corosync is down has none, one whose corosync hangs does not say."""
+    """Return whether the node is quorate: False if its corosync is not running, None if its corosync hangs."""
     if node.quorum.value:
         return node.quorum.value.quorate
     return False if node.quorum.kind in (ProblemKind.FAILED, ProblemKind.ABSENT) and not in_no_cluster(node) else None
 
 
 def _manager_age(facts: ClusterFacts, files: HaFiles | None, manager: ManagerStatus | None) -> float | None:
-    """Return the age of the manager's last round, by the clock that stamped it where that node was read."""
+    """Return the age of the CRM's last status update, by the master's own clock if that node was read."""
     if files is None or manager is None or manager.timestamp is None:
         return None
     for node in facts.responding_nodes:
-        own = _files(node)
-        if node.name == manager.master_node and own and own.manager.value and own.manager.value.timestamp is not None:
-            return own.clock - own.manager.value.timestamp
+        own_files = _files(node)
+        if (
+            node.name == manager.master_node
+            and own_files
+            and own_files.manager.value
+            and own_files.manager.value.timestamp is not None
+        ):
+            return own_files.clock - own_files.manager.value.timestamp
     return files.clock - manager.timestamp
 
 
 def _major(node: NodeFacts) -> int | None:
     version = node.version.value
-    first = version.version.partition(".")[0] if version else ""
-    return int(first) if first.isdigit() else None
+    major = version.version.partition(".")[0] if version else ""
+    return int(major) if major.isdigit() else None

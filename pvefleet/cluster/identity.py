@@ -1,4 +1,4 @@
-"""Is it the cluster that is meant? What must fit before anything is changed, and can never be accepted."""
+"""Identity checks of the nodes and the cluster. They must pass before any change and can never be accepted."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from pvefleet.findings.config import MEMBER_NOT_IN_INVENTORY, NODE_OF_ANOTHER_CL
 from pvefleet.findings.node import ANOTHER_MACHINE
 
 CODES = frozenset({ANOTHER_MACHINE, NODE_OF_ANOTHER_CLUSTER, MEMBER_NOT_IN_INVENTORY})
-"""A machine of another name, another cluster's node, a member that hosts.toml does not list."""
+"""The findings for a host with another name, a node of another cluster, and a member missing from hosts.toml."""
 
 
 def identity_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield what speaks against these being the nodes and the cluster that hosts.toml names."""
+    """Yield the findings which show that the nodes or the cluster are not the ones that hosts.toml names."""
     members = membership(facts)
     for finding in (*node_findings(facts), *config_findings(facts, members)):
         if finding.code in CODES:
@@ -26,9 +26,9 @@ def identity_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def require_known(facts: ClusterFacts) -> None:
-    """Refuse for a node that is not what hosts.toml says, where there are others that are."""
-    read = {node.name for node in facts.responding_nodes}
-    wrong = {finding.subject: finding for finding in identity_findings(facts) if finding.subject in read}
-    if wrong and read - wrong.keys():
-        name, found = next(iter(wrong.items()))
-        raise NodeUnfit(name, found.message, hint=found.fix)
+    """Raise NodeUnfit for a node whose identity does not match hosts.toml, provided that some other node's does."""
+    responding = {node.name for node in facts.responding_nodes}
+    wrong = {finding.subject: finding for finding in identity_findings(facts) if finding.subject in responding}
+    if wrong and responding - wrong.keys():
+        name, problem = next(iter(wrong.items()))
+        raise NodeUnfit(name, problem.message, hint=problem.fix)

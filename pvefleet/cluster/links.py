@@ -1,4 +1,4 @@
-"""Links: how each node sees its own, which are down, and how often they were lost within the last hour."""
+"""Corosync links: their state as each node reports it, links that are down, and flaps within the last hour."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from pvefleet.facts.health import LinkDrop, LinkTrouble
 from pvefleet.findings.links import LINK_DOWN
 
 _Down = dict[frozenset[str], list[LinkRow]]
-"""Pair of nodes to the directions in which their link is seen down."""
+"""Maps a pair of nodes to the directions in which their link is reported as down."""
 
 _DOUBT = 5.0
-"""Seconds from corosync's start to its first answer: whoever restarts it is missed then. Clocks are not quite one."""
+"""Tolerance in seconds for clock skew and for the time from the start of corosync until it first answers its peers."""
 
 
 def link_rows(facts: ClusterFacts, membership: Membership) -> tuple[LinkRow, ...]:
-    """Return every configured link from every node to every other, by the view of the node at its start."""
+    """Return every configured link from every node to every other node, as its source node reports it."""
     by_name = {node.name: node for node in facts.nodes}
     rows = []
     for source in membership.peers:
@@ -44,7 +44,7 @@ def _row(node: NodeFacts | None, source: Peer, target: Peer, number: int) -> Lin
 
 
 def link_state(node: NodeFacts | None, nodeid: int, number: int) -> LinkState:
-    """Return how *node* itself sees its link *number* to the member *nodeid*."""
+    """Return the state that *node* reports for its link *number* to the member *nodeid*."""
     status = node.links.value if node else None
     if status is None:
         return LinkState.UNKNOWN
@@ -62,10 +62,10 @@ def _mtu(node: NodeFacts | None, nodeid: int, number: int) -> int | None:
 
 
 def link_findings(membership: Membership, rows: tuple[LinkRow, ...]) -> Iterator[Finding]:
-    """Yield one finding for each link that is down between nodes that count each other as members.
+    """Yield a finding for each link that is down between nodes that see each other as members.
 
-    A link that one node has lost towards everybody is that node's finding; other losses are named pair by pair. Links
-    towards a node that is no member are not findings of their own: the node is.
+    If a node has lost a link to all other nodes, there is one finding for that node. Other failures are reported per
+    pair of nodes. Links to an offline node are not reported, because that node has its own finding.
     """
     members = {name: part.members for part in membership.partitions for name in part.viewers}
     down: dict[int, _Down] = defaultdict(lambda: defaultdict(list))
@@ -83,39 +83,41 @@ def link_findings(membership: Membership, rows: tuple[LinkRow, ...]) -> Iterator
 
 
 def _one_link(number: int, down: _Down, pairs: set[frozenset[str]]) -> Iterator[Finding]:
-    left = dict(down)
+    remaining = dict(down)
     names = sorted({name for pair in pairs for name in pair})
-    if len(names) > 1 and set(left) == pairs and len(pairs) > 1:
-        evidence = [f"reported down by {', '.join(sorted({way.source for ways in left.values() for way in ways}))}"]
+    if len(names) > 1 and set(remaining) == pairs and len(pairs) > 1:
+        evidence = [
+            f"reported down by {', '.join(sorted({row.source for rows in remaining.values() for row in rows}))}"
+        ]
         message = f"corosync link {number} is down between all nodes"
-        yield _down(f"link{number}", message, evidence, left)
+        yield _down(f"link{number}", message, evidence, remaining)
         return
     for name in names:
-        mine = {pair for pair in pairs if name in pair}
-        if len(mine) > 1 and mine <= set(left):
-            lost = {pair: left.pop(pair) for pair in mine}
+        node_pairs = {pair for pair in pairs if name in pair}
+        if len(node_pairs) > 1 and node_pairs <= set(remaining):
+            lost = {pair: remaining.pop(pair) for pair in node_pairs}
             message = f"corosync link {number} is down between {name} and all other nodes"
             yield _down(f"{name}/link{number}", message, _summary(name, number, lost), lost)
-    for pair in sorted(left, key=sorted):
-        one, other = sorted(pair)
-        message = f"corosync link {number} between {one} and {other} is down"
-        evidence = [f"{way.source} reports the link to {way.target} as down" for way in left[pair]]
-        yield _down(f"{one}-{other}/link{number}", message, evidence, {pair: left[pair]})
+    for pair in sorted(remaining, key=sorted):
+        first, second = sorted(pair)
+        message = f"corosync link {number} between {first} and {second} is down"
+        evidence = [f"{row.source} reports the link to {row.target} as down" for row in remaining[pair]]
+        yield _down(f"{first}-{second}/link{number}", message, evidence, {pair: remaining[pair]})
 
 
 def _down(subject: str, message: str, evidence: Sequence[str], down: _Down) -> Finding:
-    """Return that a link is down, with a ping along one of its ways: does the network carry anything?"""
-    way = min((way for ways in down.values() for way in ways), key=lambda way: (way.source, way.target))
+    """Return a link-down finding whose fix pings one of the failed directions to test the network."""
+    row = min((row for rows in down.values() for row in rows), key=lambda row: (row.source, row.target))
     return LINK_DOWN.finding(
-        subject, message, evidence, node=way.source, own=way.source_address, address=way.target_address
+        subject, message, evidence, node=row.source, own=row.source_address, address=row.target_address
     )
 
 
 def _summary(name: str, number: int, lost: _Down) -> list[str]:
-    """Say in two lines who sees link *number* of *name* down: the node itself, and its peers."""
-    ways = [way for directions in lost.values() for way in directions]
-    own = sorted(way.target for way in ways if way.source == name)
-    others = sorted(way.source for way in ways if way.target == name)
+    """Return up to two lines of evidence that link *number* of *name* is down: from the node and from its peers."""
+    rows = [row for directions in lost.values() for row in directions]
+    own = sorted(row.target for row in rows if row.source == name)
+    others = sorted(row.source for row in rows if row.target == name)
     lines = [f"{name} reports link {number} to {', '.join(own)} as down"] if own else []
     return lines + ([f"reported down by {', '.join(others)}"] if others else [])
 
@@ -123,16 +125,16 @@ def _summary(name: str, number: int, lost: _Down) -> list[str]:
 def flaps(
     facts: ClusterFacts, node: NodeFacts, trouble: LinkTrouble, membership: Membership
 ) -> Counter[tuple[int, int]]:
-    """Return how often *node* lost each link within the last hour: by the peer's id and the link's number.
+    """Count how often *node* lost each link within the last hour, by peer node ID and link number.
 
-    One that came back once corosync on its other end had been started again went with that node, and one that is still
-    down is a finding of its own.
+    Two kinds of loss are not counted: one that ended with a start of corosync on the peer, because the peer was down,
+    and one that still lasts, because it has its own finding.
     """
-    by_name = {one.name: one for one in facts.responding_nodes}
+    by_name = {other.name: other for other in facts.responding_nodes}
     lost: Counter[tuple[int, int]] = Counter()
     for drop in trouble.drops:
-        still = drop.back is None and link_state(node, drop.peer, drop.link) is LinkState.DOWN
-        if not still and not _went_with(drop, _offset(node), _starts(by_name.get(membership.name_of(drop.peer)))):
+        still_down = drop.back is None and link_state(node, drop.peer, drop.link) is LinkState.DOWN
+        if not still_down and not _went_with(drop, _offset(node), _starts(by_name.get(membership.name_of(drop.peer)))):
             lost[drop.peer, drop.link] += 1
     return lost
 
@@ -145,7 +147,7 @@ def _went_with(drop: LinkDrop, offset: float, starts: Sequence[float]) -> bool:
 
 
 def _starts(node: NodeFacts | None) -> tuple[float, ...]:
-    """Return when corosync was started on a node, by our clock."""
+    """Return the times at which corosync was started on *node*, converted to the local clock."""
     trouble = node.health.trouble.value if node and node.health else None
     return tuple(start - _offset(node) for start in trouble.starts) if node and trouble else ()
 

@@ -1,4 +1,4 @@
-"""What names a node in /etc/pve, and the native command that changes it."""
+"""References to a node in the files of /etc/pve, and the native commands that remove them."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ JOBS = "replication.cfg"
 
 
 def mentions(facts: ClusterFacts, pve_name: str, by: Collection[str]) -> tuple[Mention, ...]:
-    """Return every line that names a node, by the copy of the first of *by* that was read; none of its own files.
+    """Return the lines in /etc/pve that refer to the node *pve_name*, except in the node's own directory.
 
-    Takes facts with MENTIONS.
+    The lines come from the first node in *by* that was read. Requires the MENTIONS section.
     """
     copies = [
         node.mentions.value
@@ -26,48 +26,51 @@ def mentions(facts: ClusterFacts, pve_name: str, by: Collection[str]) -> tuple[M
 
 
 def is_key(line: Mention, pve_name: str) -> bool:
-    """Is this the key of the node's root, or its host key? They go with the node."""
+    """Return whether *line* is the node's root SSH key or its host key. Both are removed with the node."""
     if line.file == "priv/known_hosts":
         return pve_name in line.text.split(",")
     return line.file == "priv/authorized_keys" and line.text == f"root@{pve_name}"
 
 
 def has_monitor(lines: Collection[Mention], pve_name: str) -> bool:
-    """Does Ceph's configuration have a monitor on the node, by the lines that name it?"""
+    """Return whether *lines*, which refer to the node, include a monitor section in ceph.conf."""
     return any(line.file == "ceph.conf" and line.section == f"[mon.{pve_name}]" for line in lines)
 
 
 def replication_targets(lines: Collection[Mention], pve_name: str) -> tuple[str, ...]:
-    """Return the replication jobs that send to a node, of the lines that name it."""
+    """Return the IDs of the replication jobs in *lines* whose target is the node."""
     return tuple(_id(line) for line in lines if line.file == JOBS and line.text == f"target {pve_name}")
 
 
 def advice(line: Mention, pve_name: str, other: str, *, dead: bool) -> str:
-    """Return where a line stands and the command that takes the node out of it; the line where there is no command.
+    """Return the location of *line* and the command that removes the node from it, or the line if there is none.
 
     Args:
-        other: a node that stays.
-        dead: is the node down, so that nothing can be cleaned up there?
+        other: a node that remains in the cluster.
+        dead: whether the node is down, so that nothing can be cleaned up on it.
     """
     key, _, value = line.text.partition(" ")
-    change = _CHANGES.get((line.file, key))
-    said = change(_id(line), _without(value, pve_name), other) if change else line.text
-    force = " --force 1" if dead and change and line.file == JOBS else ""
-    return f"/etc/pve/{line.file}, {line.section or 'top level'}: {said}{force}"
+    build_command = _CHANGES.get((line.file, key))
+    command = build_command(_id(line), _without(value, pve_name), other) if build_command else line.text
+    force = " --force 1" if dead and build_command and line.file == JOBS else ""
+    return f"/etc/pve/{line.file}, {line.section or 'top level'}: {command}{force}"
 
 
 def _id(line: Mention) -> str:
-    """Return the name of a section: ``nfs: backup`` is called ``backup``."""
+    """Return the ID of the line's section: ``backup`` for ``nfs: backup``."""
     return line.section.partition(":")[2].strip()
 
 
 def _without(value: str, pve_name: str) -> str:
-    """Return a list such as ``pve01:2,pve02`` without a node."""
-    return ",".join(one for one in value.split(",") if one.partition(":")[0].strip() != pve_name)
+    """Remove the node from a list such as ``pve01:2,pve02``."""
+    return ",".join(entry for entry in value.split(",") if entry.partition(":")[0].strip() != pve_name)
 
 
 def _set_or_remove(set_: str, remove: str) -> Callable[[str, str, str], str]:
-    """Return what changes a list of nodes. An empty one would mean every node: then the whole thing goes."""
+    """Return a builder for the command that updates a node list.
+
+    An empty list would mean all nodes, so the command then removes the whole section.
+    """
     return lambda name, rest, _other: f"{set_} {name} --nodes {rest}" if rest else f"{remove} {name}"
 
 
@@ -86,4 +89,4 @@ _CHANGES: Mapping[tuple[str, str], Callable[[str, str, str], str]] = {
     ),
     ("sdn/controllers.cfg", "node"): lambda name, _rest, _other: f"pvesh delete /cluster/sdn/controllers/{name}",
 }
-"""File and key to the command, from the section's name, the list without the node, and a node that stays."""
+"""Command builders by file and key. Each takes the section ID, the list without the node, and a remaining node."""

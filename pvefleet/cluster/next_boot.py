@@ -1,4 +1,4 @@
-"""What a reboot would bring, and whether whoever looks would go down with a node."""
+"""The effects of a reboot: a change of kernel, and whether pvefleet itself would go down with the node."""
 
 from __future__ import annotations
 
@@ -13,29 +13,30 @@ from pvefleet.findings.reboots import KERNEL_WAITS
 
 
 def kernel_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield the nodes that would boot a newer kernel than the one that they run. An older one was pinned on purpose."""
-    seen = {
+    """Yield a finding for each node that would boot a newer kernel. An older kernel is assumed to be pinned."""
+    boots = {
         node.name: node.next_boot.value for node in facts.responding_nodes if node.next_boot and node.next_boot.value
     }
-    waits = {name: boot for name, boot in seen.items() if age(boot.kernel) > age(boot.running)}
-    for name, boot in waits.items():
+    pending = {name: boot for name, boot in boots.items() if age(boot.kernel) > age(boot.running)}
+    for name, boot in pending.items():
         evidence = [f"running kernel {boot.running}, installed kernel {boot.kernel}"]
         message = f"{name} needs a reboot to use its newly installed kernel"
-        yield KERNEL_WAITS.finding(name, message, evidence, nodes=tuple(waits))
+        yield KERNEL_WAITS.finding(name, message, evidence, nodes=tuple(pending))
 
 
 def asked_from(facts: ClusterFacts, node: str) -> bool:
-    """Do we stand on the node, or come through it?"""
+    """Return whether this process runs on *node* or connects through it."""
     return any(
-        one.via == LOCALLY or (one.next_boot and one.next_boot.value and one.next_boot.value.asked_from_here)
-        for one in facts.responding_nodes
-        if one.name == node
+        node_facts.via == LOCALLY
+        or (node_facts.next_boot and node_facts.next_boot.value and node_facts.next_boot.value.asked_from_here)
+        for node_facts in facts.responding_nodes
+        if node_facts.name == node
     )
 
 
 def watched(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Would we still be there to see the node come back?"""
-    seen = next((one.next_boot for one in facts.responding_nodes if one.name == node), None)
+    """Check that this process would survive a reboot of *node* and could observe its return."""
+    seen = next((node_facts.next_boot for node_facts in facts.responding_nodes if node_facts.name == node), None)
     if seen is None or seen.value is None:
         return unmet(f"could not determine whether this command runs on {node} or connects through it")
     if asked_from(facts, node):

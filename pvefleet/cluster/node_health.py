@@ -1,4 +1,4 @@
-"""Findings about one node each: its cluster file system, clock, name and version, and sources that gave no answer."""
+"""Findings about single nodes: pmxcfs, clock, hostname, version, and sources that could not be read."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from pvefleet.findings.pmxcfs import PMXCFS_APART, PMXCFS_HANGS, PMXCFS_NOT_RUNN
 
 
 def node_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield what is wrong with each node that was read, and versions that differ between them."""
+    """Yield the findings about each responding node, and a finding if their Proxmox VE versions differ."""
     for node in facts.responding_nodes:
         yield from overload_findings(node)
         yield from _pmxcfs(node)
@@ -62,10 +62,10 @@ _CHECK_AGAIN = "Then check again: `pvefleet -H {subject} cluster.nodes`"
 
 
 def _called_otherwise(node: NodeFacts, host_name: str) -> Finding:
-    """Return that the machine has another name than hosts.toml says; its own nodelist tells which of both is wrong."""
-    file, own = node.conf_running_file.value or node.conf_cluster_file.value, node_name(host_name)
-    members = {one.name for one in file.conf.nodes} if file else set()
-    match (own in members, node.pve_name in members):
+    """Return the finding that the hostname differs from hosts.toml. The node's nodelist shows which one is wrong."""
+    file, actual_name = node.conf_running_file.value or node.conf_cluster_file.value, node_name(host_name)
+    members = {entry.name for entry in file.conf.nodes} if file else set()
+    match (actual_name in members, node.pve_name in members):
         case (True, True):
             fix = "Correct the address of {subject} in hosts.toml, which is the address of {own}. " + _CHECK_AGAIN
         case (True, False):
@@ -78,12 +78,12 @@ def _called_otherwise(node: NodeFacts, host_name: str) -> Finding:
         case _:
             fix = ""
     message = f"the host at the address of {node.name} reports the hostname {host_name}"
-    return ANOTHER_MACHINE.finding(node.name, message, fix=fix, own=own, name=node.pve_name)
+    return ANOTHER_MACHINE.finding(node.name, message, fix=fix, own=actual_name, name=node.pve_name)
 
 
 def _sources(node: NodeFacts) -> Iterator[Finding]:
-    """Name each source that gave nothing, unless a finding about its daemon says so already."""
-    # A probe that fails, as on the mount of a crashed pmxcfs, has no finding of its own.
+    """Yield a finding for each source that could not be read, unless a finding about its daemon explains that."""
+    # A failed probe, for example of the stale mount of a crashed pmxcfs, has no finding of its own.
     explained = set() if node.pmxcfs.kind is ProblemKind.FAILED else {node.pmxcfs.source}
     if node.quorum.problem:
         by_corosync = (node.quorum, node.links, node.reach, node.cmap)
@@ -100,19 +100,19 @@ def _sources(node: NodeFacts) -> Iterator[Finding]:
 def unanswered(
     node: NodeFacts, observations: Iterable[Seen[Any]], explained: Collection[str] = ()
 ) -> Iterator[Finding]:
-    """Yield each source that gave nothing, or nothing that is understood.
+    """Yield a finding for each source that could not be read or parsed.
 
-    Silence of those that are *explained* has a finding of its own.
-    Timeouts on an overloaded node give its load finding.
+    A read failure of a source in *explained* is skipped, because another finding reports its cause. Timeouts on an
+    overloaded node yield the overload finding instead.
     """
-    told: set[tuple[str, Problem]] = set()
+    reported: set[tuple[str, Problem]] = set()
     starved = False
     for seen in observations:
         problem = seen.problem
-        # What is taken from one answer for two purposes has failed once.
-        if problem is None or (seen.source, problem) in told:
+        # Several observations may come from one source. Report its failure once.
+        if problem is None or (seen.source, problem) in reported:
             continue
-        told.add((seen.source, problem))
+        reported.add((seen.source, problem))
         if is_starved(node, seen):
             starved = True
         elif problem.kind is ProblemKind.NOT_UNDERSTOOD:
@@ -128,10 +128,10 @@ def unanswered(
 
 
 def connection_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield each node whose pmxcfs others do not see, although corosync there counts the node as a member.
+    """Yield a finding for each node that is a corosync member but is offline for the pmxcfs of other nodes.
 
-    Only what lives is judged: quorate nodes, where the map of members is kept up to date, and nodes whose own pmxcfs
-    answers. Two that do not see each other are one finding, of the one that more nodes miss.
+    Only quorate nodes count as observers, because only they keep /etc/pve/.members up to date. Only nodes whose own
+    pmxcfs responds are checked. If two nodes miss each other, only the one that more nodes miss is reported.
     """
     views = {node.name: node for node in facts.responding_nodes if _tells(node)}
     missed = {
@@ -139,11 +139,11 @@ def connection_findings(facts: ClusterFacts) -> Iterator[Finding]:
         for node in facts.responding_nodes
         if _alive(node)
     }
-    told: set[str] = set()
-    for name, by in sorted(missed.items(), key=lambda one: -len(one[1])):
-        others = [viewer for viewer in by if viewer not in told]
+    reported: set[str] = set()
+    for name, missed_by in sorted(missed.items(), key=lambda item: -len(item[1])):
+        others = [viewer for viewer in missed_by if viewer not in reported]
         if others:
-            told.add(name)
+            reported.add(name)
             message = f"pmxcfs on {name} is disconnected from pmxcfs on {', '.join(others)}"
             evidence = [f"{viewer}: /etc/pve/.members lists {name} as offline" for viewer in others]
             yield PMXCFS_APART.finding(name, message, evidence)
@@ -158,9 +158,9 @@ def _tells(node: NodeFacts) -> bool:
 
 
 def _misses(viewer: NodeFacts, node: NodeFacts) -> bool:
-    """Does the viewer's pmxcfs have *node* offline while its corosync has it among the members?"""
+    """Return whether *node* is offline for the viewer's pmxcfs although it is a member for the viewer's corosync."""
     quorum, own = viewer.quorum.value, node.quorum.value
     if viewer.members.value is None or quorum is None or own is None:
         return False
-    offline = {one.nodeid for one in viewer.members.value.nodes if not one.online}
+    offline = {member.nodeid for member in viewer.members.value.nodes if not member.online}
     return own.nodeid in offline and own.nodeid in {member.nodeid for member in quorum.members}

@@ -1,6 +1,6 @@
-"""Machines that hosts.toml lists and that are outside the cluster: their guests are theirs, whatever their numbers.
+"""Hosts in hosts.toml that are outside the cluster. Their guests are not the cluster's, even if the VMIDs match.
 
-Whose a machine is, its own corosync.conf and the cluster's nodelist say. A member that is cut off stays a member.
+A host's own corosync.conf and the cluster's nodelist decide where it belongs. An isolated member is still a member.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ HOW = {
     Standing.REMOVED: "was removed from the cluster",
     Standing.FOREIGN: "belongs to another cluster",
 }
-"""How a machine outside the cluster stands to it, in words."""
+"""A description of each relation that a host outside the cluster can have to it."""
 
 
 @cached_per_facts
 def outsiders(facts: ClusterFacts) -> Mapping[str, Standing]:
-    """Return the nodes that were read and are outside the cluster, each with how it stands to it.
+    """Map each responding node that is outside the cluster to its relation to the cluster.
 
-    Where nobody is in a cluster, several machines are each on their own, and a single one is all there is.
+    If no node is in a cluster, several hosts are all standalone outsiders, but a single host is not an outsider.
     """
     record = conf_of_record(facts)
     if record is None:
@@ -36,11 +36,11 @@ def outsiders(facts: ClusterFacts) -> Mapping[str, Standing]:
         return dict.fromkeys(alone, Standing.ALONE) if len(alone) > 1 else {}
     listed = frozenset(node.name for node in record.conf.nodes)
     foreign = {node.name for node in facts.responding_nodes if in_another(node.fingerprint, facts.fingerprint)}
-    stands = {
+    standings = {
         node.name: Standing.FOREIGN if node.name in foreign else _outside(node, record, listed=node.pve_name in listed)
         for node in facts.responding_nodes
     }
-    return {name: how for name, how in stands.items() if how is not None}
+    return {name: standing for name, standing in standings.items() if standing is not None}
 
 
 def _outside(node: NodeFacts, record: ConfFile, *, listed: bool) -> Standing | None:
@@ -51,14 +51,14 @@ def _outside(node: NodeFacts, record: ConfFile, *, listed: bool) -> Standing | N
         return Standing.REMOVED if was_removed(node, record) else None
     if in_no_cluster(node):
         return Standing.HALF_JOINED if listed else Standing.ALONE
-    # Its /etc/pve does not answer. Whom the nodelist has may be a member all the same.
+    # The node's /etc/pve does not respond. If the node is in the nodelist, it may still be a member.
     return Standing.ALONE if node.conf_running_file.kind is ProblemKind.ABSENT and not listed else None
 
 
 def with_the_clusters_disks(facts: ClusterFacts, on: Collection[str] = ()) -> ClusterFacts:
-    """Return the facts without the disks of machines outside the cluster, but for those that are named by *on*.
+    """Return *facts* without the disks of hosts outside the cluster, except for the hosts in *on*.
 
-    What such a machine has on its disks is no orphan of the cluster, whatever its number.
+    The volumes on such a host are not orphans of the cluster, whatever their VMIDs.
     """
     hidden = outsiders(facts).keys() - set(on)
     nodes = [

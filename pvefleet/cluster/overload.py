@@ -40,7 +40,7 @@ def is_starved(node: NodeFacts, seen: Seen[Any]) -> bool:
 def overload_findings(node: NodeFacts) -> Iterator[Finding]:
     """Yield the finding about the load of *node*, if it is overloaded and a source timed out.
 
-    Every check gets an equal finding, which lists all of the node's unread sources.
+    Every check receives an identical finding, which lists all of the node's unread sources.
     """
     if node.load is None or not node.load.is_overloaded:
         return

@@ -1,4 +1,4 @@
-"""What is wrong with the cluster itself: its nodes, corosync and /etc/pve, whatever runs on it."""
+"""Findings about the cluster itself (nodes, corosync and /etc/pve), regardless of its guests."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 
 
 def own_findings(facts: ClusterFacts, members: Membership) -> list[Finding]:
-    """Return it in the order of causes."""
+    """Return the findings about nodes, corosync and /etc/pve, with causes before their consequences."""
     return [
         *quorum_findings(facts, members),
         *unread_nodes(facts, members),

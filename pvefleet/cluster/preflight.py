@@ -1,4 +1,4 @@
-"""Before a cluster is made or grows: who is to be in it, and what the nodes found out about one another."""
+"""Records for the pre-checks of creating or joining a cluster: the nodes involved and their connectivity."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from pvefleet.cluster.standing_checks import Standing as Standing
 from pvefleet.cluster.status import LinkAddress
 
 SLOW_MS = 5.0
-"""A round trip from which on a link is slow for corosync."""
+"""The round-trip time in milliseconds from which a link is too slow for corosync."""
 
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """A node that is to join a cluster, or to begin one.
+    """A node that is going to join or create a cluster.
 
     Attributes:
-        links: link number and the node's address on it, in the order of the numbers.
+        links: pairs of link number and the node's address on that link, sorted by link number.
     """
 
     name: str
@@ -28,11 +28,11 @@ class Candidate:
 
 @dataclass(frozen=True, slots=True)
 class LinkEnd:
-    """A node's end of one link.
+    """A node's endpoint on one link.
 
     Attributes:
-        mtu: of the interface that has the address.
-        port: the UDP port that corosync uses there.
+        mtu: the MTU of the interface that has the address.
+        port: the UDP port that corosync uses on this link.
     """
 
     link: int
@@ -43,11 +43,11 @@ class LinkEnd:
 
 @dataclass(frozen=True, slots=True)
 class Participant:
-    """A node that is asked what it reaches, and is to be reached.
+    """A node that takes part in the connectivity tests, as both source and target.
 
     Attributes:
-        host: the address by which other nodes reach its SSH and its API: that of its name.
-        member: is it in the cluster already? Between members corosync itself says whether its packets arrive.
+        host: the address of the node's hostname, at which other nodes reach its SSH server and its API.
+        member: whether the node is already in the cluster. Between members, corosync reports whether packets arrive.
     """
 
     name: str
@@ -59,17 +59,17 @@ class Participant:
 
 @dataclass(frozen=True, slots=True)
 class Path:
-    """What goes from one node to another over one link.
+    """The connectivity from one node to another over one link.
 
     Attributes:
-        link: its number.
-        address: the far end.
-        latency_ms: of the round trip, the median of a few pings; None without any reply.
-        mtu: of the interface at the near end.
-        whole: do packets of that size arrive in one piece? None without any reply.
-        heard: do datagrams arrive that are for corosync's port? None where that was not seen.
-        lost: pings without a reply.
-        sent: pings.
+        link: the link number.
+        address: the target's address.
+        latency_ms: the median round-trip time of a few pings; None if there was no reply.
+        mtu: the MTU of the source's interface.
+        whole: whether packets of that size arrive unfragmented; None if there was no reply.
+        heard: whether UDP datagrams reach the corosync port; None if unknown.
+        lost: the number of pings without a reply.
+        sent: the number of pings sent.
     """
 
     link: int
@@ -84,14 +84,14 @@ class Path:
 
 @dataclass(frozen=True, slots=True)
 class Pair:
-    """What one node finds out about another; the other way round is a pair of its own.
+    """The connectivity from one node to another. The opposite direction is a separate pair.
 
     Attributes:
-        source, target: names in hosts.toml.
-        resolves: what the target's name resolves to at the source; None where that was not seen.
-        ssh, api: does the target take connections to TCP port 22, and to 8006? None where that was not seen.
-        trusted: would root of the source get into the target by key, without a question? None where that was not seen.
-        paths: one for each link that both have.
+        source, target: the names in hosts.toml.
+        resolves: the addresses to which the source resolves the target's name; None if unknown.
+        ssh, api: whether the target accepts connections on TCP ports 22 and 8006; None if unknown.
+        trusted: whether root on the source can log in to the target by key without a prompt; None if unknown.
+        paths: one entry for each link that both nodes have.
     """
 
     source: str
@@ -108,7 +108,7 @@ class Pairs:
     """Every pair of nodes in both directions.
 
     Attributes:
-        silent: names of nodes that could not be, each with the reason.
+        silent: the nodes that could not be tested, each with the reason.
     """
 
     all: tuple[Pair, ...]
@@ -117,16 +117,16 @@ class Pairs:
 
 @dataclass(frozen=True, slots=True)
 class PreflightRow:
-    """One node of hosts.toml.
+    """A node in hosts.toml.
 
     Attributes:
-        name: its name there.
+        name: the name in hosts.toml.
         standing: see :class:`Standing`.
-        comes: is it one of those that the command is about?
-        version: of pve-manager.
-        clock_offset_seconds: its clock minus ours.
-        addresses: on the links that it has or is to have.
-        guests: how many configurations of guests it would bring; None where that was not seen, or it is a member.
+        comes: whether the node is one of the candidates that the command checks.
+        version: the pve-manager version.
+        clock_offset_seconds: the node's clock minus the local clock.
+        addresses: the node's current or planned link addresses.
+        guests: the number of guest configurations that the node would bring; None if unknown or if it is a member.
     """
 
     name: str
@@ -139,7 +139,7 @@ class PreflightRow:
 
 
 class SuiteOutcome(StrEnum):
-    """What became of a test of the acceptance suite."""
+    """The result of a test in the acceptance suite."""
 
     PASSED = "passed"
     FAILED = "failed"
@@ -151,10 +151,10 @@ class SuiteTest:
     """One test of the acceptance suite on one node.
 
     Attributes:
-        node: its name in hosts.toml; empty for a test that is about all of them.
-        name: what it says, in words.
+        node: the name in hosts.toml; empty for a test that covers all nodes.
+        name: a description of the test.
         outcome: see :class:`SuiteOutcome`.
-        why: the first line of what it says where it has not passed.
+        why: the first line of the test's message if it did not pass.
     """
 
     node: str
@@ -165,13 +165,13 @@ class SuiteTest:
 
 @dataclass(frozen=True, slots=True)
 class PreflightReport(ClusterReport):
-    """The whole of ``cluster.preflight``.
+    """The report of ``cluster.preflight``.
 
     Attributes:
-        founder: the node that would begin it; empty where there is one.
-        nodes: the members, and those that are to join.
-        pairs: what each of them finds out about each other one.
-        suite: what the acceptance suite says; empty where it was not asked for.
+        founder: the node that would create the cluster; empty if the cluster exists.
+        nodes: the members and the candidates.
+        pairs: the connectivity from each of these nodes to each other one.
+        suite: the results of the acceptance suite; empty if it was not requested.
     """
 
     about = "the join pre-checks"

@@ -1,4 +1,4 @@
-"""The QDevice: is it connected on every node, and does it vote?"""
+"""The state of the QDevice: whether it is connected on every node, and whether it casts its votes."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ _NO_VOTE = "NV"
 
 
 def device_votes(conf: CorosyncConf) -> int | None:
-    """Return how many votes the configured QDevice has: 0 without one, None where the file does not tell.
+    """Return the votes of the configured QDevice: 0 if there is no QDevice, None if the file does not define them.
 
-    The algorithm lms has one vote less than there are nodes; PVE does not write them down.
+    With the lms algorithm, the QDevice has one vote less than the number of nodes. Proxmox VE does not write that down.
     """
     if conf.qdevice is None:
         return 0
@@ -31,12 +31,12 @@ def device_votes(conf: CorosyncConf) -> int | None:
 
 
 def fits(device: ConfQdevice, nodes: int) -> bool:
-    """Was the QDevice set up for such a number of *nodes*? For an even one that is by ffsplit, else by lms."""
+    """Return whether the QDevice's algorithm suits this number of *nodes*: ffsplit if it is even, lms if it is odd."""
     return (device.algorithm == "lms") == bool(nodes % 2)
 
 
 def qdevice_row(facts: ClusterFacts, members: Membership) -> QdeviceRow | None:
-    """Return the QDevice as the read nodes see it; None where the newest corosync.conf has none."""
+    """Return the QDevice state that the responding nodes report, or None if the newest corosync.conf has no QDevice."""
     record = conf_of_record(facts)
     if record is None or record.conf.qdevice is None:
         return None
@@ -58,33 +58,33 @@ def qdevice_row(facts: ClusterFacts, members: Membership) -> QdeviceRow | None:
 
 
 def qdevice_findings(facts: ClusterFacts, members: Membership) -> Iterator[Finding]:
-    """Yield a server that nobody reaches or single nodes that do not, daemons that do not run, votes not cast.
+    """Yield findings for a QNetd server that some or all nodes cannot reach, stopped daemons, and votes not cast.
 
-    Where corosync itself does not run, that is the finding.
+    Nodes on which corosync itself is not running are skipped, because they have their own finding.
     """
-    asked = [node for node in facts.responding_nodes if node.qdevice is not None and not node.quorum.problem]
-    answers = {node.name: node.qdevice.value for node in asked if node.qdevice and node.qdevice.value}
-    apart = {name: one for name, one in answers.items() if one.state != CONNECTED}
-    if len(apart) > 1 and len(apart) == len(answers):
-        host = next(iter(apart.values())).host
-        evidence = [f"{name}: {one.state}" for name, one in apart.items()]
+    queried = [node for node in facts.responding_nodes if node.qdevice is not None and not node.quorum.problem]
+    answers = {node.name: node.qdevice.value for node in queried if node.qdevice and node.qdevice.value}
+    disconnected = {name: status for name, status in answers.items() if status.state != CONNECTED}
+    if len(disconnected) > 1 and len(disconnected) == len(answers):
+        host = next(iter(disconnected.values())).host
+        evidence = [f"{name}: {status.state}" for name, status in disconnected.items()]
         subject = facts.cluster or facts.here or "cluster"
         message = f"no node is connected to the QNetd server {host}"
         yield QDEVICE_NOT_CONNECTED.finding(subject, message, evidence, server=host.rpartition(":")[0] or host)
     else:
-        for name, one in apart.items():
-            message = f"corosync-qdevice on {name} is not connected to the QNetd server {one.host}"
+        for name, status in disconnected.items():
+            message = f"corosync-qdevice on {name} is not connected to the QNetd server {status.host}"
             fix = (
                 "Restart the service and check its log on {subject}: "
                 "`systemctl restart corosync-qdevice; journalctl -u corosync-qdevice -n 50`"
             )
-            yield QDEVICE_NOT_CONNECTED.finding(name, message, [f"state: {one.state}"], fix=fix)
-    voting = (answers.keys() - apart.keys()).intersection(members.main.viewers if members.main else ())
-    for node in asked:
+            yield QDEVICE_NOT_CONNECTED.finding(name, message, [f"state: {status.state}"], fix=fix)
+    voting = (answers.keys() - disconnected.keys()).intersection(members.main.viewers if members.main else ())
+    for node in queried:
         problem = node.qdevice.problem if node.qdevice else None
         if problem and problem.kind in _NO_DAEMON:
             message = f"corosync-qdevice is not running on {node.name}"
-            # Without its tool the package is not there.
+            # If corosync-qdevice-tool is missing, the package is not installed.
             missing = problem.kind is ProblemKind.ABSENT
             fix = "Install the package on {subject}: `apt install corosync-qdevice`" if missing else ""
             yield QDEVICE_NOT_RUNNING.finding(node.name, message, [problem.message], fix=fix)
@@ -94,13 +94,13 @@ def qdevice_findings(facts: ClusterFacts, members: Membership) -> Iterator[Findi
 
 
 def votes_everywhere(facts: ClusterFacts) -> Verdict:
-    """Is the QDevice connected on every node, and are its votes cast?"""
+    """Check that the QDevice is connected on every node and casts all of its votes."""
     row = qdevice_row(facts, membership(facts))
     if row is None:
         return unmet("no QDevice is configured")
-    apart = [node.name for node in facts.nodes if node.name not in row.connected]
-    if apart:
-        return unmet(f"the QDevice is not connected on {', '.join(apart)}")
+    disconnected = [node.name for node in facts.nodes if node.name not in row.connected]
+    if disconnected:
+        return unmet(f"the QDevice is not connected on {', '.join(disconnected)}")
     return MET if row.votes and row.votes_cast == row.votes else unmet("the QDevice is not casting a vote")
 
 

@@ -1,4 +1,4 @@
-"""Quorum: what the read nodes agree on, and the findings about corosync itself."""
+"""The quorum state that the responding nodes report, and the findings about corosync itself."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ from pvefleet.findings.quorum import (
 )
 
 _BOOTING = 120.0
-"""Seconds after a boot in which corosync starts and finds the others."""
+"""Seconds after a boot during which corosync may still be starting and joining the other nodes."""
 
 
 def quorum_row(facts: ClusterFacts, membership: Membership) -> QuorumRow:
-    """Return quorum as the main partition sees it; all None where no node could say."""
+    """Return the quorum state of the main partition. All values are None or empty if no node reported it."""
     status = _view(facts, membership.main)
     if membership.main is None or status is None:
         return QuorumRow(None, None, None, None, None, (), None, ())
@@ -46,13 +46,13 @@ def quorum_row(facts: ClusterFacts, membership: Membership) -> QuorumRow:
 
 
 def corosync_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield what is wrong with corosync on the nodes that were read."""
+    """Yield the findings about corosync on the responding nodes."""
     for node in facts.responding_nodes:
         problem = node.quorum.problem
         if problem is None:
             continue
         if in_no_cluster(node):
-            # A host on its own is as well as a cluster.
+            # A standalone host is not a fault if it is the only node.
             if len(facts.nodes) > 1:
                 yield NODE_WITHOUT_CLUSTER.finding(node.name, f"{node.name} is not in a cluster")
         elif problem.kind is not ProblemKind.NOT_UNDERSTOOD and _boots(node):
@@ -66,28 +66,28 @@ def corosync_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def quorum_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
-    """Yield lost quorum, a split, rings that differ, and expected votes that somebody set by hand."""
+    """Yield findings for lost quorum, a split cluster, differing ring IDs, and manually set expected votes."""
     subject = facts.cluster or facts.here or "cluster"
     parts = membership.partitions
     if parts and not any(part.quorate for part in parts):
         evidence = [_describe(part, membership) for part in parts]
-        # Corosync takes no number below the votes that are present.
+        # Corosync rejects a value for expected votes that is below the votes present.
         status = _view(facts, membership.main)
-        left = max(1, status.total_votes) if status else 1
-        yield QUORUM_LOST.finding(subject, "no reachable node is quorate", evidence, votes=left)
-    coming = _alone_since_boot(facts, parts)
+        votes_present = max(1, status.total_votes) if status else 1
+        yield QUORUM_LOST.finding(subject, "no reachable node is quorate", evidence, votes=votes_present)
+    booting = _alone_since_boot(facts, parts)
     if any(part.quorate for part in parts):
-        yield from map(_coming, coming)
-    apart = [part for part in parts if not set(part.viewers) <= {node.name for node in coming}]
-    if len({part.members for part in apart}) > 1:
-        evidence = [_describe(part, membership) for part in apart]
-        yield CLUSTER_SPLIT.finding(subject, f"the cluster is split into {len(apart)} partitions", evidence)
+        yield from map(_coming, booting)
+    separate = [part for part in parts if not set(part.viewers) <= {node.name for node in booting}]
+    if len({part.members for part in separate}) > 1:
+        evidence = [_describe(part, membership) for part in separate]
+        yield CLUSTER_SPLIT.finding(subject, f"the cluster is split into {len(separate)} partitions", evidence)
     yield from _rings(facts, membership, subject)
     yield from _expected(facts, membership, subject)
 
 
 def _alone_since_boot(facts: ClusterFacts, parts: tuple[Partition, ...]) -> list[NodeFacts]:
-    """Return the nodes that have just booted and have not found the others yet."""
+    """Return the nodes that have just booted and have not joined the other nodes yet."""
     alone = {name for part in parts if not part.quorate and len(part.members) == 1 for name in part.viewers}
     return [node for node in facts.responding_nodes if node.name in alone and _boots(node)]
 
@@ -97,8 +97,8 @@ def _boots(node: NodeFacts) -> bool:
 
 
 def _coming(node: NodeFacts) -> Finding:
-    since = node.machine.value.uptime if node.machine.value else 0
-    return JUST_BOOTED.finding(node.name, f"{node.name} booted {since:.0f} s ago and is not a cluster member yet")
+    uptime = node.machine.value.uptime if node.machine.value else 0
+    return JUST_BOOTED.finding(node.name, f"{node.name} booted {uptime:.0f} s ago and is not a cluster member yet")
 
 
 def _rings(facts: ClusterFacts, membership: Membership, subject: str) -> Iterator[Finding]:
@@ -112,13 +112,16 @@ def _rings(facts: ClusterFacts, membership: Membership, subject: str) -> Iterato
 
 
 def _sequence(seen: tuple[str, str]) -> tuple[int, str]:
-    """Return by what a node's ring is older than another one: the number behind the dot, which is hexadecimal."""
+    """Return a key that sorts ring IDs oldest first, by the hexadecimal sequence number after the dot."""
     number = seen[1].rpartition(".")[2]
     return len(number), number
 
 
 def _expected(facts: ClusterFacts, membership: Membership, subject: str) -> Iterator[Finding]:
-    """A two-node cluster and a QDevice change the sum; a nodelist that is not the running one says nothing."""
+    """Yield a finding for each partition whose expected votes differ from the votes in corosync.conf.
+
+    Two-node mode and a QDevice affect the sum. A partition that runs another config version cannot be compared.
+    """
     record = conf_of_record(facts)
     if record is None or not membership.peers:
         return

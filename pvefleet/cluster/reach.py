@@ -1,4 +1,4 @@
-"""Findings about nodes that could not be read: exactly one per node, by the reason."""
+"""Findings about nodes that could not be read: exactly one per node, chosen by the cause."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ _CHECK_THE_NODE = (
 )
 
 ACCEPTED = frozenset({UnreachableReason.REFUSED, UnreachableReason.NO_BANNER, UnreachableReason.CLOSED})
-"""A kernel answered; behind a forwarder, only the forwarder did."""
+"""Failures which show that a kernel responded. Behind a port forwarder, that may be only the forwarder's kernel."""
 
 
 def unread_nodes(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
@@ -75,7 +75,7 @@ def _unread(facts: ClusterFacts, node: NodeFacts, error: NodeError, membership: 
         return NO_MEMBER_BUT_ANSWERS.finding(node.name, message, evidence)
     if membership.partitions:
         message = f"{node.name} appears to be down: unreachable over SSH and offline in corosync"
-        # Without quorum no guest can be started: that comes first, and is a finding of its own.
+        # No guest can be started without quorum. Restoring quorum comes first and has its own finding.
         fix = "" if guests and any(part.quorate for part in membership.partitions) else _CHECK_THE_NODE
         return NODE_DOWN.finding(node.name, message, evidence, fix=fix)
     message = f"the state of {node.name} is unknown: it is unreachable, and no node reported the corosync membership"
@@ -91,18 +91,18 @@ def _lists_addresses(error: Unreachable) -> bool:
 
 
 def answers(error: Unreachable) -> bool:
-    """Did the machine itself answer, though no command could be run there?"""
+    """Return whether the host itself responded, even though no command could be run on it."""
     if error.reason is UnreachableReason.NO_SESSION:
         return True
-    hosts = [place.rpartition(":")[0].strip("[]") for place in error.tried if " via " not in place]
+    hosts = [endpoint.rpartition(":")[0].strip("[]") for endpoint in error.tried if " via " not in endpoint]
     return error.reason in ACCEPTED and not any(Endpoint(host, 0).is_loopback for host in hosts)
 
 
 def _guests(facts: ClusterFacts, node: NodeFacts) -> list[str]:
-    """Say which guests belong to a node that was not read, by any other node's copy of the guest list."""
+    """Return an evidence line that lists the guests of an unread node, from any other node's guest list."""
     for other in facts.responding_nodes:
         owned = other.guests_owned.value
         if owned is not None:
-            mine = [f"{guest.vmid} ({guest.type})" for guest in owned.guests if guest.node == node.pve_name]
-            return [f"guests on {node.name}: {', '.join(mine)}"] if mine else []
+            guests = [f"{guest.vmid} ({guest.type})" for guest in owned.guests if guest.node == node.pve_name]
+            return [f"guests on {node.name}: {', '.join(guests)}"] if guests else []
     return []

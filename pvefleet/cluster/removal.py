@@ -1,4 +1,4 @@
-"""A node that leaves the cluster: is it off, is it out of the nodelist, and are those who stay well without it?"""
+"""Checks for removing a node: it is down, it has left the nodelist, and the remaining nodes are healthy."""
 
 from __future__ import annotations
 
@@ -16,28 +16,28 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 
 
 def among(facts: ClusterFacts, names: Collection[str]) -> ClusterFacts:
-    """Return the facts of these nodes alone: what a check of the whole cluster then says is said of them."""
+    """Return *facts* restricted to the nodes in *names*, so that cluster-wide checks apply only to them."""
     return replace(facts, nodes=tuple(node for node in facts.nodes if node.name in names))
 
 
 def listed(facts: ClusterFacts, name: str) -> bool:
-    """Has the nodelist the node called *name* in hosts.toml?"""
+    """Return whether the nodelist contains the node that is called *name* in hosts.toml."""
     return membership(facts).by_name(name) is not None
 
 
 def guests_of(facts: ClusterFacts, pve_name: str) -> tuple[tuple[int, str], ...]:
-    """Return number and type of the guests whose configuration stands in a node's directory."""
+    """Return the VMID and type of each guest whose configuration is in the node's directory."""
     quorate_first = sorted(facts.responding_nodes, key=quorate, reverse=True)
     owned = next((node.guests_owned.value for node in quorate_first if node.guests_owned.value), None)
     return tuple((guest.vmid, guest.type) for guest in owned.guests if guest.node == pve_name) if owned else ()
 
 
 def address(facts: ClusterFacts, name: str) -> str:
-    """Return where the other nodes reach a node: by their cluster file system, else by its first link; or empty."""
+    """Return the address at which other nodes reach a node: from pmxcfs, or else its first link. Empty if unknown."""
     pve_name = next((node.pve_name for node in facts.nodes if node.name == name), name)
     for node in facts.responding_nodes:
         known = node.members.value.nodes if node.members.value else ()
-        found = next((one.ip for one in known if one.name == pve_name and one.ip), None)
+        found = next((member.ip for member in known if member.name == pve_name and member.ip), None)
         if found:
             return found
     peer = membership(facts).by_name(name)
@@ -45,25 +45,26 @@ def address(facts: ClusterFacts, name: str) -> str:
 
 
 def quorate(node: NodeFacts) -> bool:
-    """Does the node itself see quorum?"""
+    """Return whether the node reports itself as quorate."""
     return bool(node.quorum.value and node.quorum.value.quorate)
 
 
 def runs(facts: ClusterFacts, leaving: Collection[str], *, dead: bool) -> bool:
-    """Is one of these nodes a member, so that it has to be shut down first? Not where they are said to be *dead*."""
+    """Return whether a node in *leaving* is a member and must be shut down first. False if they are declared *dead*."""
     return not dead and any(standing(facts, node) is Standing.MEMBER for node in leaving)
 
 
 def votes_to_expect(facts: ClusterFacts, leaving: Sequence[str], *, device: bool) -> int:
-    """Return how many votes have to be expected so that those who stay keep quorum throughout, 0 where they do anyway.
+    """Return the expected votes that keep the remaining nodes quorate throughout, or 0 if no change is needed.
 
-    What is expected now does not count: each delnode ends in a reload, which adds up the nodelist. Each node that
-    leaves lowers the sum: if it suffices at first, it does at the end. *device*: is the QDevice still there then?
+    The current expected votes are irrelevant, because each ``pvecm delnode`` ends with a reload that resets them to
+    the sum of the nodelist. Each removal lowers that sum, so votes that suffice at the start also suffice at the end.
+    *device* says whether the QDevice is still configured during the removal.
     """
     status, members, record = expected.view(facts), membership(facts), conf_of_record(facts)
     if status is None or record is None:
         return 0
-    staying = sum(one.votes for one in status.members if members.name_of(one.nodeid) not in leaving)
+    staying = sum(member.votes for member in status.members if members.name_of(member.nodeid) not in leaving)
     cast = status.qdevice.votes if device and status.qdevice else 0
     configured = sum(peer.votes for peer in members.peers)
     if device:
@@ -72,7 +73,7 @@ def votes_to_expect(facts: ClusterFacts, leaving: Sequence[str], *, device: bool
 
 
 def votes_one_by_one(facts: ClusterFacts, leaving: Sequence[str], *, device: bool) -> tuple[int, ...]:
-    """Return what the votes come to now, and after each of these nodes has left, with the QDevice's or without."""
+    """Return the total votes now and after the removal of each node. They include the QDevice's if *device* is set."""
     record, members = conf_of_record(facts), membership(facts)
     sums = [sum(peer.votes for peer in members.peers)]
     if device and record is not None:
@@ -84,32 +85,32 @@ def votes_one_by_one(facts: ClusterFacts, leaving: Sequence[str], *, device: boo
 
 
 def empty(facts: ClusterFacts, *, node: str, pve_name: str) -> Verdict:
-    """Has the node no guest, neither by its directory nor by what runs there?"""
+    """Check that the node owns no guest configuration and runs no guest."""
     owned = guests_of(facts, pve_name)
     if owned:
         return unmet(f"{node} still owns guests: {', '.join(str(vmid) for vmid, _ in owned)}")
-    seen = next((one for one in facts.nodes if one.name == node), None)
-    running = seen.guest_processes.value if seen and seen.guest_processes else None
-    found = sorted(running.vms | running.containers) if running else []
-    return unmet(f"guests are still running on {node}: {', '.join(map(str, found))}") if found else MET
+    node_facts = next((candidate for candidate in facts.nodes if candidate.name == node), None)
+    running = node_facts.guest_processes.value if node_facts and node_facts.guest_processes else None
+    vmids = sorted(running.vms | running.containers) if running else []
+    return unmet(f"guests are still running on {node}: {', '.join(map(str, vmids))}") if vmids else MET
 
 
 def out(facts: ClusterFacts, *, names: Collection[str]) -> Verdict:
-    """Can none of these nodes act as a member? It is proven down, or has never had the cluster's files."""
+    """Check that none of these nodes can act as a member: each is confirmed down or has no cluster configuration."""
     by_name = {node.name: node for node in facts.nodes}
-    doubtful = [name for name in names if not (by_name[name].responded and in_no_cluster(by_name[name]))]
-    return expected.absent_proven(facts, names=doubtful)
+    to_confirm = [name for name in names if not (by_name[name].responded and in_no_cluster(by_name[name]))]
+    return expected.absent_proven(facts, names=to_confirm)
 
 
 def off_or_out(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Is the node proven down? Once it has left the nodelist nobody looks for it any more."""
+    """Check that the node is confirmed down or has left the nodelist, after which no evidence is collected for it."""
     verdict = out(facts, names=(node,)) if listed(facts, node) else MET
-    answers = any(one.name == node and one.responded for one in facts.nodes)
-    return unmet(f"{node} is still running") if answers and not verdict.met else verdict
+    responded = any(node_facts.name == node and node_facts.responded for node_facts in facts.nodes)
+    return unmet(f"{node} is still running") if responded and not verdict.met else verdict
 
 
 def unlisted(facts: ClusterFacts, *, pve_name: str, staying: Collection[str]) -> Verdict:
-    """Has every node that stays a nodelist without this one? Whether corosync runs it already is for :func:`well`."""
+    """Check that no remaining node's corosync.conf lists the node. :func:`well` checks that the file is loaded."""
     for node in among(facts, staying).nodes:
         file = node.conf_running_file.value
         if file is None:
@@ -120,7 +121,7 @@ def unlisted(facts: ClusterFacts, *, pve_name: str, staying: Collection[str]) ->
 
 
 def well(facts: ClusterFacts, *, staying: Collection[str]) -> Verdict:
-    """Have those who stay quorum, one configuration, and a cluster file system that takes writes?"""
+    """Check that the remaining nodes are quorate, run the same configuration, and can write to /etc/pve."""
     verdict = expected.quorate(facts, names=tuple(staying))
     if verdict.met:
         verdict = cluster_health.one_config(among(facts, staying))
@@ -131,10 +132,11 @@ def well(facts: ClusterFacts, *, staying: Collection[str]) -> Verdict:
 
 
 def device_to_remove(facts: ClusterFacts, leaving: Collection[str], *, runs: bool) -> str:
-    """Return where the QDevice is, if it has to go as well; else empty.
+    """Return the host of the QDevice if the QDevice must be removed too, otherwise an empty string.
 
-    Proxmox VE removes it only while the whole nodelist is online. Where a node leaves that does not run, that is after
-    it has left: a QDevice for as many nodes as there are then, as before a join that broke off, can stay.
+    Proxmox VE removes a QDevice only while all nodes in the nodelist are online. If the departing node is not running,
+    that is possible only after its removal. A QDevice that suits the number of remaining nodes can then stay, for
+    example after an interrupted join.
     """
     record = conf_of_record(facts)
     if record is None or record.conf.qdevice is None:
@@ -144,7 +146,7 @@ def device_to_remove(facts: ClusterFacts, leaving: Collection[str], *, runs: boo
 
 
 def whole_cluster(facts: ClusterFacts, *, names: Collection[str]) -> Verdict:
-    """Are these nodes the whole cluster, all of them members and well?"""
+    """Check that *names* covers the whole nodelist and that all of these nodes are quorate members."""
     others = [peer.name for peer in membership(facts).peers if peer.name not in names]
     if others:
         return unmet(f"Proxmox VE requires all nodes to be online for this step, but {others[0]} is offline")
@@ -152,7 +154,7 @@ def whole_cluster(facts: ClusterFacts, *, names: Collection[str]) -> Verdict:
 
 
 def no_device(facts: ClusterFacts, *, staying: Collection[str]) -> Verdict:
-    """Has nobody who stays a QDevice configured?"""
+    """Check that no remaining node has a QDevice in its corosync.conf."""
     for node in among(facts, staying).nodes:
         file = node.conf_running_file.value
         if file is None:
@@ -163,11 +165,11 @@ def no_device(facts: ClusterFacts, *, staying: Collection[str]) -> Verdict:
 
 
 def tidy(facts: ClusterFacts, *, pve_name: str, staying: Collection[str]) -> Verdict:
-    """Is nothing left of the node in /etc/pve but a directory with guests in it?"""
-    seen = [node.mentions.value for node in among(facts, staying).nodes if node.mentions and node.mentions.value]
-    if not seen:
+    """Check that the node's SSH keys and directory are gone from /etc/pve. A directory that holds guests may stay."""
+    searches = [node.mentions.value for node in among(facts, staying).nodes if node.mentions and node.mentions.value]
+    if not searches:
         return unmet(f"could not search /etc/pve for references to {pve_name} on any remaining node")
-    if pve_name in seen[0].folders and not guests_of(facts, pve_name):
+    if pve_name in searches[0].folders and not guests_of(facts, pve_name):
         return unmet(f"/etc/pve/nodes/{pve_name} still exists")
-    left = [line.file for line in mentions(facts, pve_name, staying) if is_key(line, pve_name)]
-    return unmet(f"/etc/pve/{left[0]} still has an entry for {pve_name}") if left else MET
+    key_files = [line.file for line in mentions(facts, pve_name, staying) if is_key(line, pve_name)]
+    return unmet(f"/etc/pve/{key_files[0]} still has an entry for {pve_name}") if key_files else MET

@@ -1,4 +1,4 @@
-"""Reports of ``replication.status``, ``replication.list`` and ``replication.log``: what table and JSON render."""
+"""The reports of ``replication.status``, ``replication.list``, ``replication.log`` and ``explain-schedule``."""
 
 from __future__ import annotations
 
@@ -12,23 +12,23 @@ from pvefleet.core.finding import Finding
 
 
 class JobState(StrEnum):
-    """How one replication job is; where several hold, the first of them."""
+    """The state of a replication job. If several states apply, the first one in this list is used."""
 
     ORPHAN = "orphan"
-    """Its guest does not exist: nobody runs it, and nobody removes it."""
+    """The guest does not exist, so no node runs or removes the job."""
     REMOVING = "removing"
-    """It waits for its owner to remove it."""
+    """The job is marked for removal and waits for the guest's owner to remove it."""
     DISABLED = "disabled"
     CANNOT_RUN = "cannot-run"
-    """As it is written it never runs: its target, its schedule."""
+    """The job can never run with its configured target or schedule."""
     NOT_SEEN = "not-seen"
-    """The node that runs it was not read, or its state was not: nothing is known of the copy's age from there."""
+    """The source node or its job state was not read, so the source does not report the replica's age."""
     FAILING = "failing"
-    """Its last run failed."""
+    """The last run failed."""
     NEVER = "never"
-    """It has never succeeded: there is no copy."""
+    """The job has never succeeded, so there is no replica."""
     LATE = "late"
-    """A run is overdue: the copy is older than the schedule allows for."""
+    """A run is overdue: the replica is older than the schedule allows."""
     OK = "ok"
 
 
@@ -36,48 +36,50 @@ class NextRun(StrEnum):
     """When a job runs next."""
 
     AT = "at"
-    """At a time."""
+    """At a scheduled time."""
     DUE = "due"
-    """Now: it waits for the scheduler, which takes one job after another."""
+    """Now. The job waits for the scheduler, which runs one job at a time."""
     RUNNING = "running"
     TARGET_BACK = "when-target-returns"
-    """It has failed, and its target is offline: the scheduler waits for it."""
+    """The job has failed and its target is offline. The scheduler waits for the target to return."""
     QUORATE = "when-quorate"
-    """Its owner has no quorum: the scheduler does nothing until it has."""
+    """The source node is not quorate. Its scheduler runs no jobs until it is."""
     NEVER = "never"
     UNKNOWN = "unknown"
 
 
 @dataclass(frozen=True, slots=True)
 class JobRow:
-    """One replication job, as its owner's own files have it.
+    """A replication job, according to the files on its source node.
 
     Attributes:
-        job: its id; empty where only the owner's state is known, and not the jobs.
-        guest: the guest's number.
-        type: ``qemu`` or ``lxc``; None where the guest does not exist or was not seen.
-        name: the guest's name; empty where it was not read.
-        source: the node that owns the guest and runs the job; None where nobody does.
-        target: the node that holds the copy.
-        schedule: the calendar event; ``*/15`` where none is set. None where the job itself was not seen.
-        meaning: the schedule in words; empty where it is not understood.
-        rate: limit in MB (a million bytes) per second; None for none.
-        comment: the operator's.
+        job: the job ID; empty if only the source's job state was read, but not the job configuration.
+        guest: the guest's ID.
+        type: ``qemu`` or ``lxc``; None if the guest does not exist or was not read.
+        name: the guest's name; empty if it was not read.
+        source: the node that owns the guest and runs the job; None if there is no such node.
+        target: the node that holds the replica.
+        schedule: the calendar event, ``*/15`` by default; None if the job configuration was not read.
+        meaning: a description of the schedule; empty if the schedule could not be parsed.
+        rate: the rate limit in MB (a million bytes) per second; None if there is no limit.
+        comment: the operator's comment.
         state: see :class:`JobState`.
-        running: is it running now? None where that was not seen.
-        last_sync: start of the last run that succeeded, ISO 8601 in the source's zone: the copy is of that moment.
-        lag_seconds: its age by the source's own clock; where the source was not read, by the snapshots on the target.
-        period_seconds: how far the schedule sets runs apart after it.
+        running: whether the job is running now; None if unknown.
+        last_sync: the start of the last successful run, in ISO 8601 and the source's time zone. The replica holds the
+            data as of that time.
+        lag_seconds: the replica's age by the source's clock or, if the source was not read, by the target's snapshots.
+        period_seconds: the scheduled interval between runs after the last sync.
         next: see :class:`NextRun`.
-        next_run: when, ISO 8601 in the source's zone; None where ``next`` is neither ``at`` nor ``due``.
-        duration_seconds: of the last run, failed or not.
-        fail_count: runs that failed since the last one that succeeded.
-        error: what the last run ended with, as the state has it.
-        reason: the same in one line, from the log where that says more.
-        log: the lines of the log that led to it.
-        target_online: does the source count the target as a member? None where that was not seen.
-        remove: ``full`` or ``local`` where it waits to be removed.
-        note: what the state does not say, one line.
+        next_run: the time of the next run, in ISO 8601 and the source's time zone; None unless ``next`` is ``at`` or
+            ``due``.
+        duration_seconds: the duration of the last run, successful or not.
+        fail_count: the number of failed runs since the last successful one.
+        error: the error of the last run, as recorded in the job state.
+        reason: the error in one line, taken from the log if the log is more specific.
+        log: the log lines that led to the error.
+        target_online: whether the source sees the target as a corosync member; None if unknown.
+        remove: ``full`` or ``local`` if the job is marked for removal.
+        note: one line of information that the state does not convey.
     """
 
     job: str
@@ -109,7 +111,7 @@ class JobRow:
 
 @dataclass(frozen=True, slots=True)
 class JobStateCount:
-    """How many jobs are in a state."""
+    """The number of jobs in one state."""
 
     state: JobState
     jobs: int
@@ -117,14 +119,14 @@ class JobStateCount:
 
 @dataclass(frozen=True, slots=True)
 class ReplicationSummary:
-    """Replication in a line.
+    """A one-line summary of replication.
 
     Attributes:
-        seen_by: the node whose copy of the jobs this is; empty where none was read.
-        jobs: how many there are; None where replication.cfg was not read.
-        states: how many are in each state that occurs.
-        oldest_job: the job with the oldest copy; empty where no age is known.
-        oldest_seconds: the age of that copy.
+        seen_by: the node from which the job configuration was read; empty if it was not read.
+        jobs: the number of jobs; None if replication.cfg was not read.
+        states: the number of jobs in each state that occurs.
+        oldest_job: the job with the oldest replica; empty if no replica's age is known.
+        oldest_seconds: the age of that replica.
     """
 
     seen_by: str
@@ -136,11 +138,11 @@ class ReplicationSummary:
 
 @dataclass(frozen=True, slots=True)
 class ReplicationReport(ClusterReport):
-    """The whole of ``replication.status``.
+    """The report of ``replication.status``.
 
     Attributes:
-        summary: in a line.
-        jobs: one row each, owner by owner.
+        summary: a one-line summary.
+        jobs: one row per job, grouped by source node.
     """
 
     about = "replication"
@@ -151,17 +153,17 @@ class ReplicationReport(ClusterReport):
 
 @dataclass(frozen=True, slots=True)
 class ConfiguredJob:
-    """One job as replication.cfg has it.
+    """A job as configured in replication.cfg.
 
     Attributes:
         job, guest, type, target, rate, comment: as in :class:`JobRow`.
-        node: the node that owns the guest now; None where it does not exist or was not seen.
-        source: the source as the file has it; None where it has none.
-        schedule: the calendar event; ``*/15`` where none is set.
-        meaning: in words; empty where it is not understood.
-        traps: where it means something else than it seems to.
-        disabled: is it switched off?
-        remove: ``full`` or ``local`` where it waits to be removed.
+        node: the node that owns the guest now; None if the guest does not exist or was not read.
+        source: the source node in the file; None if the file names none.
+        schedule: the calendar event, ``*/15`` by default.
+        meaning: a description of the schedule; empty if the schedule could not be parsed.
+        traps: warnings about parts of the schedule that do not mean what they appear to.
+        disabled: whether the job is disabled.
+        remove: ``full`` or ``local`` if the job is marked for removal.
     """
 
     job: str
@@ -181,11 +183,11 @@ class ConfiguredJob:
 
 @dataclass(frozen=True, slots=True)
 class ReplicationListReport(ClusterReport):
-    """The whole of ``replication.list``: the jobs as they are configured, and what is wrong with that alone.
+    """The report of ``replication.list``: the configured jobs, and the findings about their configuration.
 
     Attributes:
-        seen_by: the node whose copy of replication.cfg this is; empty where none was read.
-        jobs: one row each, by id.
+        seen_by: the node from which replication.cfg was read; empty if it was not read.
+        jobs: one row per job, sorted by ID.
     """
 
     about = "replication jobs"
@@ -195,34 +197,34 @@ class ReplicationListReport(ClusterReport):
 
     @property
     def names(self) -> Iterator[str]:
-        """What ``-o name`` prints."""
-        return (one.job for one in self.jobs)
+        """The job IDs, which ``-o name`` prints."""
+        return (row.job for row in self.jobs)
 
 
 class LogEnd(StrEnum):
-    """How the run that a log is of ended."""
+    """How the logged run ended."""
 
     OK = "ok"
     ERROR = "error"
     OPEN = "open"
-    """It has no end: the run goes on, or was cut off."""
+    """The log has no final line: the run is still in progress or was interrupted."""
     NONE = "none"
-    """There is no log there."""
+    """The node has no log for the job."""
     NOT_SEEN = "not-seen"
     """The node was not read."""
 
 
 @dataclass(frozen=True, slots=True)
 class LogRow:
-    """The log of one job's last run on the node that runs it.
+    """The log of a job's last run, from the job's source node.
 
     Attributes:
-        job: the job's id.
-        node: the node; None where nobody runs the job.
+        job: the job ID.
+        node: the source node; None if no node runs the job.
         end: see :class:`LogEnd`.
-        lines: what it says, in the node's local time, the last lines alone unless ``whole``.
-        whole: is that all of it?
-        note: why there is less than one might expect, one line.
+        lines: the log lines, in the node's local time. Only the last lines are included unless ``whole`` is true.
+        whole: whether ``lines`` is the complete log.
+        note: one line that explains why the log is missing or shorter than expected.
     """
 
     job: str
@@ -235,7 +237,7 @@ class LogRow:
 
 @dataclass(frozen=True, slots=True)
 class ReplicationLogReport:
-    """The whole of ``replication.log``."""
+    """The report of ``replication.log``."""
 
     cluster: str
     taken_at: str
@@ -247,13 +249,13 @@ class ReplicationLogReport:
 
 @dataclass(frozen=True, slots=True)
 class ScheduledRun:
-    """One time at which an event comes.
+    """One occurrence of a calendar event.
 
     Attributes:
-        at: ISO 8601 in the zone.
-        weekday: its day of the week.
-        utc: the same in UTC.
-        in_seconds: from now.
+        at: the time, in ISO 8601 and the report's time zone.
+        weekday: the day of the week.
+        utc: the same time in UTC.
+        in_seconds: the number of seconds from now.
     """
 
     at: str
@@ -264,14 +266,14 @@ class ScheduledRun:
 
 @dataclass(frozen=True, slots=True)
 class ClockChangeRow:
-    """One change of the clocks within a year, and the runs around it.
+    """A clock change within the next year, such as for daylight saving time, and the runs around it.
 
     Attributes:
-        at: when, ISO 8601 in the zone, as the clock shows it afterwards.
-        shift_seconds: by how much the clock is put forward; negative: back.
-        last_run, next_run: the runs around it, ISO 8601; None where there are none near.
-        apart_seconds: between them.
-        usual_seconds: what it would be without the change.
+        at: the time as the clock shows it after the change, in ISO 8601 and the report's time zone.
+        shift_seconds: how far the clock moves forward; negative if it moves back.
+        last_run, next_run: the runs before and after the change, in ISO 8601; None if there is no run near it.
+        apart_seconds: the interval between these two runs.
+        usual_seconds: the interval without the clock change.
     """
 
     at: str
@@ -284,17 +286,17 @@ class ClockChangeRow:
 
 @dataclass(frozen=True, slots=True)
 class ScheduleReport:
-    """The whole of ``replication.explain-schedule``.
+    """The report of ``replication.explain-schedule``.
 
     Attributes:
         schedule: the calendar event.
-        zone: the time zone it was read in; ``UTC`` where the event says so.
-        taken_at: from when on the runs are counted, UTC ISO 8601.
-        meaning: in words.
-        traps: where it means something else than it seems to, a sentence each.
-        runs: the next ones; empty where it never comes.
-        clock_changes: the changes of the clocks within a year.
-        exit_code: 4 where there are traps.
+        zone: the time zone in which the event was evaluated; ``UTC`` if the event specifies it.
+        taken_at: the time from which the runs are calculated, in UTC and ISO 8601.
+        meaning: a description of the schedule.
+        traps: one sentence for each part of the schedule that does not mean what it appears to.
+        runs: the next runs; empty if the event never occurs.
+        clock_changes: the clock changes within the next year.
+        exit_code: 4 if ``traps`` is not empty.
     """
 
     schedule: str

@@ -1,4 +1,4 @@
-"""What every report about a cluster's nodes has in common."""
+"""The base class and shared rows of all reports about a cluster."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pvefleet.core.finding import Finding
 
 @dataclass(frozen=True, slots=True)
 class QdeviceNode:
-    """What one node says of its QDevice: ``Connected``, ``Connecting``, ``Connect failed``, or why it cannot say."""
+    """The QDevice state on one node: ``Connected``, ``Connecting``, ``Connect failed``, or why it is unknown."""
 
     node: str
     state: str
@@ -21,12 +21,12 @@ class QdeviceRow:
     """The QDevice.
 
     Attributes:
-        host: the QNetd server, with its port where a node said so.
+        host: the QNetd server, with its port if a node reported it.
         algorithm: ``ffsplit`` or ``lms``.
-        votes: how many it may cast; None where that is not known.
-        votes_cast: how many it casts for the main partition; None where no node could say.
-        connected: names of the nodes whose QDevice is connected.
-        others: nodes that were read and are not connected.
+        votes: the number of votes that the QDevice can cast; None if unknown.
+        votes_cast: the number of votes that it casts for the main partition; None if unknown.
+        connected: the nodes on which the QDevice is connected.
+        others: the responding nodes on which it is not connected.
     """
 
     host: str
@@ -39,14 +39,14 @@ class QdeviceRow:
 
 @dataclass(frozen=True, slots=True)
 class QuorumRow:
-    """Quorum, as the largest partition that was read sees it.
+    """The quorum state of the main partition: the quorate one, or else the largest one that was read.
 
     Attributes:
-        quorate: None where no node could say.
-        total, expected, highest_expected, needed: votes.
-        flags: votequorum's flags.
-        qdevice_votes: votes the QDevice casts now; None without one.
-        seen_by: names of the nodes whose views agree on this.
+        quorate: whether the partition is quorate; None if no node reported it.
+        total, expected, highest_expected, needed: numbers of votes.
+        flags: the votequorum flags.
+        qdevice_votes: the votes that the QDevice casts now; None if there is no QDevice.
+        seen_by: the nodes that report this state.
     """
 
     quorate: bool | None
@@ -61,15 +61,15 @@ class QuorumRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterReport:
-    """What one look at the nodes of a cluster has found; each command adds its own rows.
+    """The result of one poll of a cluster's nodes. Each command's report adds its own fields.
 
     Attributes:
         cluster: the cluster's name.
-        taken_at: when the nodes were read, UTC ISO 8601.
-        here: the node that looked at itself alone; empty for a look at all nodes.
-        nodes_total, nodes_read: how many there are, how many answered.
-        findings: the worst first.
-        exit_code: what the command ends with.
+        taken_at: when the nodes were read, in UTC and ISO 8601.
+        here: the local node if only that node was read; empty if all nodes were polled.
+        nodes_total, nodes_read: the number of nodes, and the number that responded.
+        findings: the findings, the most severe first.
+        exit_code: the command's exit code.
     """
 
     cluster: str
@@ -82,15 +82,15 @@ class ClusterReport:
 
     @property
     def about(self) -> str:
-        """What of the cluster is judged here: nothing wrong is said of that alone. Empty for all of it."""
+        """The part of the cluster that the report checks, to which its "OK" is limited. Empty for the whole cluster."""
         return ""
 
     @property
     def besides(self) -> str:
-        """What is wrong though no finding says so, in a clause."""
+        """A clause that describes a problem that no finding reports."""
         return ""
 
     @property
     def advice(self) -> str:
-        """The command that comes next, where that is not the one of the worst finding."""
+        """The command to run next, if it is not the command of the most severe finding."""
         return ""

@@ -1,4 +1,4 @@
-"""What every report about a cluster says: whose it is, who answered, what is wrong, and what the command ends with."""
+"""The fields that all cluster reports share: cluster name, node counts, findings and exit code."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _ORDER = {Severity.CRITICAL: 0, Severity.WARNING: 1, Severity.INFO: 2}
 
 
 class Common(TypedDict):
-    """The fields of :class:`pvefleet.cluster.report.ClusterReport`, for a report to be made with."""
+    """The fields of :class:`pvefleet.cluster.report.ClusterReport`, as keyword arguments for a report."""
 
     cluster: str
     taken_at: str
@@ -37,26 +37,28 @@ def common(
     unclear: bool = False,
     complete: bool = False,
 ) -> Common:
-    """Return what a report about *facts* has in common with all others.
+    """Return the fields that every report about *facts* has.
 
     Args:
-        read: how many nodes said what the report is about; None: all that answered.
-        unclear: was output not understood, though no finding says so?
-        complete: *findings* already cover the sources that timed out, as far as the operator has asked for them.
+        read: the number of nodes that delivered the report's data; by default, all responding nodes.
+        unclear: whether some output could not be parsed, although no finding reports that.
+        complete: whether *findings* already cover the sources that timed out, as far as the operator requested them.
     """
     findings = tuple(findings)
     findings += () if complete else tuple(timeout_findings(facts, findings))
-    found = by_severity(_not_kept_once((*_not_recorded(facts), *adjust_for_overload(facts, findings))))
+    ordered = by_severity(_not_kept_once((*_not_recorded(facts), *adjust_for_overload(facts, findings))))
     read = len(facts.responding_nodes) if read is None else read
     return {
         "cluster": cluster_name(facts),
         "taken_at": facts.taken_at,
         "here": facts.here,
-        # Members that hosts.toml does not list are nodes too.
+        # Include the members that hosts.toml does not list.
         "nodes_total": len({node.name for node in facts.nodes} | {peer.name for peer in membership(facts).peers}),
         "nodes_read": read,
-        "findings": found,
-        "exit_code": _exit_code(found, read, unclear or any(one.code == OUTPUT_NOT_UNDERSTOOD for one in found)),
+        "findings": ordered,
+        "exit_code": _exit_code(
+            ordered, read, unclear or any(finding.code == OUTPUT_NOT_UNDERSTOOD for finding in ordered)
+        ),
     }
 
 
@@ -68,31 +70,31 @@ def _not_recorded(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _not_kept_once(findings: Sequence[Finding]) -> Sequence[Finding]:
-    """Return the findings with all that a black box or a backup lacks as one, behind what it shows."""
-    lacking = [one for one in findings if one.code == SOURCE_NOT_KEPT]
-    sources = tuple(dict.fromkeys(source for one in lacking for source in one.evidence))
-    others = [one for one in findings if one.code != SOURCE_NOT_KEPT]
-    return [*others, *(replace(one, evidence=sources) for one in lacking[:1])]
+    """Merge the findings about data that is missing from a black box or backup into one, and put it last."""
+    missing = [finding for finding in findings if finding.code == SOURCE_NOT_KEPT]
+    sources = tuple(dict.fromkeys(source for finding in missing for source in finding.evidence))
+    others = [finding for finding in findings if finding.code != SOURCE_NOT_KEPT]
+    return [*others, *(replace(finding, evidence=sources) for finding in missing[:1])]
 
 
 def by_severity(findings: Iterable[Finding]) -> tuple[Finding, ...]:
-    """Return the findings with the worst first; within one severity their order stays."""
-    return tuple(sorted(findings, key=lambda one: _ORDER[one.severity]))
+    """Sort the findings by decreasing severity. Findings of equal severity keep their order."""
+    return tuple(sorted(findings, key=lambda finding: _ORDER[finding.severity]))
 
 
 def cluster_name(facts: ClusterFacts) -> str:
-    """Return the cluster's name: by hosts.toml, else by its own configuration."""
+    """Return the cluster's name from hosts.toml, or else from corosync.conf."""
     record = conf_of_record(facts)
     return facts.cluster or (record.conf.cluster_name if record else "") or ""
 
 
 def _exit_code(findings: tuple[Finding, ...], read: int, unclear: bool) -> ExitCode:
-    """Return 11 where no node was read, 13 where output was not understood, else what the worst finding asks for."""
-    severities = {one.severity for one in findings}
+    """Return 11 if no node was read, 13 if output could not be parsed, otherwise the code for the worst finding."""
+    severities = {finding.severity for finding in findings}
     codes = {
         ExitCode.NO_NODE_READ: read == 0,
         ExitCode.NOT_UNDERSTOOD: unclear,
         ExitCode.CRITICAL: Severity.CRITICAL in severities,
         ExitCode.WARNING: Severity.WARNING in severities,
     }
-    return worst_exit([code for code, holds in codes.items() if holds])
+    return worst_exit([code for code, applies in codes.items() if applies])

@@ -1,4 +1,4 @@
-"""SSH between nodes: would root of one get into another by key, without a question? Reckoned from their key files."""
+"""SSH trust between nodes: whether root can log in by key without a prompt, as derived from the key files."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ _KEY_PARTS = 2
 
 
 def may_log_in(source: SshKeys, target: SshKeys, names: Collection[str]) -> bool:
-    """Return whether *target* accepts the key of *source*, and *source* knows the machine by one of its *names*."""
-    own = " ".join(source.user.split()[:_KEY_PARTS])
-    return own in target.accepted and any(knows(source, name, key) for name in names for key in target.host)
+    """Return whether *target* accepts the key of *source*, and *source* knows its host key under one of *names*."""
+    public_key = " ".join(source.user.split()[:_KEY_PARTS])
+    return public_key in target.accepted and any(knows(source, name, key) for name in names for key in target.host)
 
 
 def host_key_findings(node: NodeFacts) -> Iterator[Finding]:
-    """Yield that the others know a member by a host key that it has no more."""
+    """Yield a finding if the host key that the cluster has stored for *node* is outdated."""
     if node.host_key_known is not None and node.host_key_known.value is False:
         file = f"/etc/pve/nodes/{node.pve_name}/ssh_known_hosts"
         yield PEERS_KNOW_OLD_HOST_KEY.finding(
@@ -32,24 +32,24 @@ def host_key_findings(node: NodeFacts) -> Iterator[Finding]:
 
 
 def strangers(facts: ClusterFacts, targets: Collection[str]) -> Iterator[Finding]:
-    """Yield which of the nodes that copies or guests are to go to would be taken for a stranger on the way."""
+    """Yield a finding for each replication or migration target whose host key the other nodes would reject."""
     for node in facts.responding_nodes:
         if node.name in targets:
             yield from host_key_findings(node)
 
 
 def knows(keys: SshKeys, name: str, host_key: str) -> bool:
-    """Return whether a machine with *host_key* (type and base64) is known under *name*; ssh looks for small letters."""
+    """Return whether known_hosts lists *host_key* (type and base64) for *name*, which ssh looks up in lower case."""
     name = name.lower()
     return any(
-        line.split()[1:3] == host_key.split() and any(_means(one, name) for one in line.split()[0].split(","))
+        line.split()[1:3] == host_key.split() and any(_means(pattern, name) for pattern in line.split()[0].split(","))
         for line in keys.known
         if not line.startswith("@")
     )
 
 
 def _means(pattern: str, name: str) -> bool:
-    """A name stands there as it is, or hashed with a salt: ``|1|SALT|HASH``."""
+    """Return whether a known_hosts pattern matches *name*, either in plain text or hashed as ``|1|SALT|HASH``."""
     if not pattern.startswith("|1|"):
         return pattern.lower() == name
     _, _, salt, hashed = (*pattern.split("|"), "", "")[:4]

@@ -1,4 +1,4 @@
-"""How the nodes of hosts.toml stand to the cluster that lists them: members, on their own, left over, strangers."""
+"""The relation of each node in hosts.toml to its cluster: member, standalone, removed, foreign and so on."""
 
 from __future__ import annotations
 
@@ -12,35 +12,35 @@ from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
 
 
 class Standing(StrEnum):
-    """How a node of hosts.toml stands to the cluster that lists it."""
+    """The relation of a node to the cluster under which hosts.toml lists it."""
 
     MEMBER = "member"
-    """In the nodelist, and a member by the view of those who have quorum, or of everybody where nobody has."""
+    """In the nodelist, and a member of the quorate partition or, without quorum, of the main partition."""
     AWAY = "away"
-    """In the nodelist and with its files, but no member now: off, cut off, or without corosync."""
+    """In the nodelist and configured, but not a member now: powered off, isolated, or corosync is not running."""
     HALF_JOINED = "half-joined"
-    """In the nodelist, but without the cluster's files: a join broke off."""
+    """In the nodelist, but without the cluster's configuration files: a join was interrupted."""
     ALONE = "alone"
-    """In no cluster: neither file nor nodelist say so."""
+    """Standalone: the node has no corosync.conf and is not in the nodelist."""
     REMOVED = "removed"
-    """It has files of this cluster, whose nodelist does not have it."""
+    """The node has this cluster's configuration files, but is not in the nodelist."""
     FOREIGN = "foreign"
-    """It belongs to a cluster of another name."""
+    """The node belongs to a cluster with a different name."""
     UNREAD = "unread"
-    """It was not read, or does not say whether it is in a cluster, and the nodelist does not have it."""
+    """The node is not in the nodelist, and either was not read or did not report whether it is in a cluster."""
 
 
 def cluster_conf(facts: ClusterFacts) -> ConfFile | None:
-    """Return the newest corosync.conf of this very cluster; None where none of the nodes that were read has one."""
+    """Return the newest corosync.conf of the cluster that hosts.toml names, or None if no responding node has one."""
     record = conf_of_record(facts)
     return record if record and record.conf.cluster_name == facts.cluster else None
 
 
 def members(facts: ClusterFacts) -> ClusterFacts:
-    """Return the facts of the nodelist's nodes alone, those that are away included.
+    """Return *facts* restricted to the nodes in the nodelist, including those that are offline.
 
-    hosts.toml also lists nodes that are still to join. Whatever asks whether the cluster is whole is about the others;
-    a node whose join broke off is not one of them yet.
+    hosts.toml also lists nodes that have not joined yet, and cluster health checks must ignore them. A node whose join
+    was interrupted is excluded too.
     """
     record = cluster_conf(facts)
     names = {node.name for node in record.conf.nodes} if record else set()
@@ -51,38 +51,38 @@ def members(facts: ClusterFacts) -> ClusterFacts:
 
 
 def without_newcomers(facts: ClusterFacts, *, but: Collection[str] = ()) -> ClusterFacts:
-    """Return the facts without the nodes of hosts.toml that are in no cluster yet.
+    """Return *facts* without the nodes in hosts.toml that have not joined any cluster yet.
 
-    One that any corosync.conf names stays, whoever has that file: it was removed, or is cut off, or is another's. Those
-    called *but* in hosts.toml stay all the same.
+    A node is kept if any copy of corosync.conf on any node lists it: it may be removed, isolated, or in another
+    cluster. The nodes whose names in hosts.toml are in *but* are always kept.
     """
     files = [
         file for node in facts.responding_nodes for file in (node.conf_cluster_file.value, node.conf_running_file.value)
     ]
     named = {node.name for file in files if file is not None for node in file.conf.nodes}
-    stay = tuple(node for node in facts.nodes if node.pve_name in named or node.name in but)
-    return replace(facts, nodes=stay) if named else facts
+    kept = tuple(node for node in facts.nodes if node.pve_name in named or node.name in but)
+    return replace(facts, nodes=kept) if named else facts
 
 
 def in_cluster(facts: ClusterFacts, *, check: Check) -> Verdict:
-    """Does *check* hold of the cluster's own nodes?"""
+    """Run *check* on only the nodes that belong to the cluster."""
     return check(members(facts))
 
 
 def standing(facts: ClusterFacts, name: str) -> Standing:
-    """Return how the node called *name* in hosts.toml stands to the cluster."""
-    node = next(one for one in facts.nodes if one.name == name)
+    """Return the relation to the cluster of the node that is called *name* in hosts.toml."""
+    node = next(candidate for candidate in facts.nodes if candidate.name == name)
     record = cluster_conf(facts)
-    listed = record is not None and any(one.name == node.pve_name for one in record.conf.nodes)
+    listed = record is not None and any(entry.name == node.pve_name for entry in record.conf.nodes)
     if not node.responded:
-        seen = listed and bool(membership(members(facts)).seen_by(name))
-        return Standing.MEMBER if seen else Standing.AWAY if listed else Standing.UNREAD
+        seen_as_member = listed and bool(membership(members(facts)).seen_by(name))
+        return Standing.MEMBER if seen_as_member else Standing.AWAY if listed else Standing.UNREAD
     if in_no_cluster(node):
         return Standing.HALF_JOINED if listed else Standing.ALONE
-    own = cluster_name(node)
-    if not own:
+    own_cluster = cluster_name(node)
+    if not own_cluster:
         return Standing.UNREAD
-    if own != facts.cluster:
+    if own_cluster != facts.cluster:
         return Standing.FOREIGN
     if not listed:
         return Standing.REMOVED
@@ -93,11 +93,11 @@ def standing(facts: ClusterFacts, name: str) -> Standing:
 
 
 def silent(facts: ClusterFacts) -> tuple[str, ...]:
-    """Return the nodes that do not say whether they are in a cluster: any of them may be a member of this one."""
+    """Return the nodes that did not report whether they are in a cluster. Any of them may be a member of this one."""
     return tuple(node.name for node in facts.nodes if standing(facts, node.name) is Standing.UNREAD)
 
 
 def cluster_name(node: NodeFacts) -> str:
-    """Return the name of the cluster whose corosync.conf the node has; empty where none was read."""
+    """Return the cluster name in the node's corosync.conf; empty if the file was not read."""
     file = own_conf(node)
     return file.conf.cluster_name if file else ""

@@ -1,4 +1,4 @@
-"""Reports of ``cluster.status``, ``cluster.nodes`` and ``cluster.links``: what table and JSON render."""
+"""The reports of ``cluster.status``, ``cluster.nodes`` and ``cluster.links``."""
 
 from __future__ import annotations
 
@@ -13,42 +13,42 @@ from pvefleet.cluster.standing_checks import Standing
 
 
 class NodeState(StrEnum):
-    """What is known of one node, by its own view and its peers'."""
+    """The state of a node, according to the node itself and its peers."""
 
     ONLINE = "online"
-    """Reached, and a member of the partition that most nodes are in."""
+    """Reachable, and a member of the main partition."""
     APART = "apart"
-    """Reached, but in another partition or alone."""
+    """Reachable, but in another partition or isolated."""
     NO_COROSYNC = "no-corosync"
-    """Reached, but its corosync does not run or does not answer."""
+    """Reachable, but corosync is not running or does not respond."""
     NOT_CLUSTERED = "not-clustered"
-    """Reached, and in no cluster."""
+    """Reachable, and not in a cluster."""
     UNREACHED = "unreached"
-    """Not reached from here, but counted as a member by its peers."""
+    """Unreachable from here, but its peers see it as a member."""
     OFFLINE = "offline"
-    """Not reached, and no node that was read counts it as a member."""
+    """Unreachable, and no responding node sees it as a member."""
     NOT_SEEN = "not-seen"
-    """Not looked at from here; peers' views are shown where there are any."""
+    """Not polled from here. What its peers report is shown, if available."""
 
 
 class LinkState(StrEnum):
-    """One link in one direction, as the node at its start sees it."""
+    """The state of a link in one direction, as its source node reports it."""
 
     CONNECTED = "connected"
     DOWN = "down"
     UNKNOWN = "unknown"
-    """The node at its start was not read, or does not list the link."""
+    """The source node was not read or does not list the link."""
 
 
 class GuestState(StrEnum):
-    """What a guest is doing, by the node it is on."""
+    """The state of a guest, as its node reports it."""
 
     RUNNING = "running"
     STOPPED = "stopped"
     OTHER = "other"
-    """Another word of the native list; it is in ``detail``."""
+    """Another state that Proxmox VE reports; see ``detail``."""
     UNKNOWN = "unknown"
-    """The owner was not read, or its guest lists were not."""
+    """The owner or its guest lists were not read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,24 +61,24 @@ class LinkAddress:
 
 @dataclass(frozen=True, slots=True)
 class NodeRow:
-    """One node.
+    """A node.
 
     Attributes:
-        name: its name in hosts.toml.
-        nodeid: corosync's id.
+        name: the name in hosts.toml.
+        nodeid: the corosync node ID.
         state: see :class:`NodeState`.
-        votes: its votes in the nodelist.
-        quorate: does the node itself see quorum?
-        member_of: node names of its partition, by its own view.
-        addresses: link number and address, from the nodelist.
+        votes: the node's votes in the nodelist.
+        quorate: whether the node reports itself as quorate.
+        member_of: the members of the node's partition, as the node reports them.
+        addresses: the link numbers and addresses in the nodelist.
         version: the pve-manager version.
-        uptime_seconds: since boot.
-        config_version: the version its corosync runs.
-        clock_offset_seconds: its clock minus ours.
-        writable: does its /etc/pve take writes?
-        via: how it was reached.
-        vms, vms_running, containers, containers_running: its guests; the running ones None where that was not seen.
-        note: why something is missing, one line.
+        uptime_seconds: the time since boot.
+        config_version: the config version that the node's corosync runs.
+        clock_offset_seconds: the node's clock minus the local clock.
+        writable: whether the node's /etc/pve is writable.
+        via: the route by which the node was reached.
+        vms, vms_running, containers, containers_running: guest counts; the running counts are None if unknown.
+        note: one line that explains missing values.
     """
 
     name: str
@@ -103,7 +103,7 @@ class NodeRow:
 
 @dataclass(frozen=True, slots=True)
 class LinkRow:
-    """One link from one node to another, by the first one's view."""
+    """A link from one node to another, as the source node reports it."""
 
     link: int
     source: str
@@ -116,16 +116,16 @@ class LinkRow:
 
 @dataclass(frozen=True, slots=True)
 class GuestRow:
-    """One guest.
+    """A VM or container.
 
     Attributes:
-        vmid: its number.
+        vmid: the guest's ID.
         type: ``qemu`` or ``lxc``.
-        name: its name, empty where the owner's list was not read.
-        node: the node that owns its config.
+        name: the guest's name; empty if the owner's guest list was not read.
+        node: the node that owns the guest's configuration.
         state: see :class:`GuestState`.
-        detail: the native word for its state.
-        outside: how the node stands to the cluster, where that is outside it; else null.
+        detail: the state as Proxmox VE reports it.
+        outside: the node's relation to the cluster if the node is outside it, otherwise null.
     """
 
     vmid: int
@@ -138,7 +138,7 @@ class GuestRow:
 
 
 class OverrideKind(StrEnum):
-    """What somebody has set for a time, and has not put back."""
+    """A kind of temporary setting that has not been reverted."""
 
     EXPECTED_VOTES = "expected-votes"
     HA_DISARMED = "ha-disarmed"
@@ -148,12 +148,12 @@ class OverrideKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Override:
-    """One standing override: it holds until somebody ends it.
+    """A temporary setting that stays in effect until it is reverted.
 
     Attributes:
         kind: see :class:`OverrideKind`.
-        subjects: what it is about: the cluster, nodes, jobs.
-        message: what is set, in one line.
+        subjects: the cluster, nodes or jobs to which the setting applies.
+        message: a one-line description of the setting.
     """
 
     kind: OverrideKind
@@ -163,16 +163,16 @@ class Override:
 
 @dataclass(frozen=True, slots=True)
 class StatusReport(ClusterReport):
-    """The whole of ``cluster.status``.
+    """The report of ``cluster.status``.
 
     Attributes:
-        config_version: the version of corosync.conf that the nodes run; None where they differ or none was seen.
+        config_version: the version of corosync.conf that the nodes run; None if they differ or none was read.
         quorum: see :class:`QuorumRow`.
-        qdevice: the device that votes from outside; None where none is configured.
-        overrides: what was set for a time and stands.
-        nodes, links, guests: one row each.
-        ha: HA in a line; None where it was not asked for.
-        replication: replication in a line; None where it was not asked for.
+        qdevice: the QDevice; None if none is configured.
+        overrides: the temporary settings that are still in effect.
+        nodes, links, guests: one row for each node, link and guest.
+        ha: a summary of HA; None if it was not requested.
+        replication: a summary of replication; None if it was not requested.
     """
 
     about = "basic checks"
@@ -190,7 +190,7 @@ class StatusReport(ClusterReport):
 
 @dataclass(frozen=True, slots=True)
 class NodesReport(ClusterReport):
-    """The whole of ``cluster.nodes``: the nodes, and the findings that are about nodes."""
+    """The report of ``cluster.nodes``: the nodes and the findings about them."""
 
     about = "nodes"
 
@@ -198,13 +198,13 @@ class NodesReport(ClusterReport):
 
     @property
     def names(self) -> Iterator[str]:
-        """What ``-o name`` prints."""
-        return (one.name for one in self.nodes)
+        """The node names, which ``-o name`` prints."""
+        return (node.name for node in self.nodes)
 
 
 @dataclass(frozen=True, slots=True)
 class LinksReport(ClusterReport):
-    """The whole of ``cluster.links``: every link in both directions, and the findings that are about links."""
+    """The report of ``cluster.links``: every link in both directions, and the findings about links."""
 
     about = "links"
 

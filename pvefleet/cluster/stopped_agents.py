@@ -1,4 +1,4 @@
-"""HA that was disarmed by stopping its services in good order, told from HA whose services have died."""
+"""Detection of HA that was disarmed by stopping its services cleanly, as opposed to services that have crashed."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ if TYPE_CHECKING:
     from pvefleet.cluster.ha_view import Agent, HaView
 
 KEPT_STATES = "pvefleet-states"
-"""In /etc/pve/ha while its guests are ignored for the time: what HA is to do with each."""
+"""The file in /etc/pve/ha that saves the requested state of each HA resource while it is temporarily ignored."""
 
 
 def rests(agent: Agent) -> bool:
-    """Was a node's agent stopped in good order?
+    """Return whether a node's LRM was stopped cleanly, which leaves ``restart`` as the mode in its last status.
 
-    That is its last word. One that has died is ``failed``, has said that it was active, or took its machine along.
+    If an LRM has crashed, its unit is ``failed``, its last status is active, or its node has gone down with it.
     """
     return bool(agent.units and agent.units.lrm == "inactive" and agent.status and agent.status.mode == "restart")
 
@@ -26,29 +26,31 @@ def rests(agent: Agent) -> bool:
 def as_disarmed(
     manager: ManagerStatus | None, agents: Sequence[Agent], present: Sequence[str] = ()
 ) -> ManagerStatus | None:
-    """Return the manager's status with HA disarmed where all services rest; on its way there while managers run.
+    """Return the manager status, marked as disarmed if all HA services were stopped cleanly.
+
+    It is marked as disarming if all LRMs were stopped but a CRM still runs or a watchdog is still armed.
 
     Args:
-        manager: as it was read.
-        agents: all nodes'.
+        manager: the manager status as it was read.
+        agents: the HA state of all nodes.
         present: the names of the files in /etc/pve/ha.
     """
-    seen = [agent for agent in agents if agent.units]
-    if manager is None or manager.disarm or not seen or not all(rests(agent) for agent in seen):
+    observed = [agent for agent in agents if agent.units]
+    if manager is None or manager.disarm or not observed or not all(rests(agent) for agent in observed):
         return manager
-    idle = all(agent.units and agent.units.crm == "inactive" for agent in seen)
-    over = idle and not any(agent.watchdog and agent.watchdog.armed for agent in seen)
+    crms_stopped = all(agent.units and agent.units.crm == "inactive" for agent in observed)
+    disarmed = crms_stopped and not any(agent.watchdog and agent.watchdog.armed for agent in observed)
     mode = "ignore" if KEPT_STATES in present else "freeze"
-    return replace(manager, disarm=Disarm(mode, "disarmed" if over else "disarming"))
+    return replace(manager, disarm=Disarm(mode, "disarmed" if disarmed else "disarming"))
 
 
 def is_told(view: HaView) -> bool:
-    """Was the manager itself told to disarm HA? Then it is, or is on its way there."""
+    """Return whether the CRM itself was asked to disarm HA, so that HA is disarmed or disarming."""
     manager = view.files.manager.value if view.files else None
     return manager is not None and manager.disarm is not None
 
 
 def by_stopping(view: HaView) -> bool:
-    """Is HA disarmed because its services were stopped? Then their silence is no fault."""
+    """Return whether HA was disarmed by stopping its services. Their outdated status is then not a fault."""
     disarm = view.manager.disarm if view.manager else None
     return disarm is not None and disarm.state == "disarmed" and not is_told(view)

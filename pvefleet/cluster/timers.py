@@ -1,16 +1,16 @@
-"""Corosync's effective timers, from a running daemon or from a configuration, and the times that follow from them.
+"""Corosync's effective timers, from a running daemon or from a configuration, and the timeouts derived from them.
 
-corosync computes what is not written (measured against corosync 3.1.9 with three nodes, live)::
+Corosync computes the values that are not configured (measured on a running corosync 3.1.9 with three nodes)::
 
-    token             token + (counted - 2) * token_coefficient, from three on; 3000 and 650 where not written
+    token             token + (counted - 2) * token_coefficient, from three nodes on; the defaults are 3000 and 650
     token_retransmit  token / (token_retransmits_before_loss_const + 0.2)
     hold              token_retransmit * 0.8 - 10
     consensus         1.2 * token
-    knet_ping_timeout token / knet_pong_count; knet_ping_interval is half of it
+    knet_ping_timeout token / knet_pong_count; knet_ping_interval is half of that
 
-Counted are the nodes with an address on link 0, and no others: without that link the token does not grow at all. All of
-them are cut to whole milliseconds, and all of them start from the effective token. Those of knet start from the
-token before the reload: they follow a new one with the reload after that, unless they are written themselves.
+``counted`` is the number of nodes with an address on link 0. Without that link, the token timeout does not grow at
+all. All values are derived from the effective token timeout and truncated to whole milliseconds. The knet timers use
+the token timeout from before a reload, so unless they are configured explicitly, they change only at the next reload.
 """
 
 from __future__ import annotations
@@ -35,24 +35,24 @@ DEFAULTS: Mapping[str, int] = {
     "join": 50,
     "knet_pong_count": 2,
 }
-"""What corosync takes, since 3.1.0, where nothing is written."""
+"""The default values of corosync since 3.1.0."""
 
 LINK_NUMBER = frozenset({"linknumber", "ringnumber"})
-"""Which link an ``interface`` section is about; corosync 3 itself does not read the older name."""
+"""The keys that give the link number of an ``interface`` section. Corosync 3 ignores the older ``ringnumber``."""
 
 _RUNNING = ("token", "consensus", "join", "hold", "token_retransmit", "token_retransmits_before_loss_const")
 _HOLD_LESS_MS = 10
 _NOTICE = 0.5
-"""Seconds beyond token and consensus in which the survivors have formed anew; 0.2 s was the most seen, at 32 nodes."""
+"""Seconds beyond token and consensus for the remaining nodes to form a membership. At most 0.2 s with 32 nodes."""
 _LINK_MARGIN = 2.0
-"""Looking takes time as well, and a busy machine answers pings late: 1.8 s was seen where 0.75 s was due."""
+"""Seconds for the poll itself and for late pings on a busy node: 1.8 s was measured where 0.75 s was expected."""
 _RESTART = 15.0
-"""A restart returns within 1.6 s; a busy machine with a slow disk gets ten times that, and a token on top."""
+"""A restart returns within 1.6 s. Allow ten times that for a busy node with a slow disk; the token is added to it."""
 _STOP_AND_START = 5.0
 _PMXCFS_LAG = 15.0
-"""pmxcfs looks for corosync every 5 s, and then takes up its state: 4 s after a single restart, 15 s at the most."""
+"""pmxcfs retries corosync every 5 s and then synchronizes: 4 s after a single restart, and 15 s at most."""
 _HA_RETURN = 15.0
-"""The HA manager looks every 10 s: it needed up to 9 s longer than the write bit."""
+"""The CRM polls every 10 s. It saw a node's return up to 9 s after /etc/pve had become writable."""
 _RELOAD = 5.0
 """pmxcfs waits 1 s before it reloads; all members ran the new version after 1.1 s."""
 _CUT_MARGIN = 3.0
@@ -62,7 +62,7 @@ AnyTimers = TypeVar("AnyTimers", Timers, LinkTimers)
 
 
 def running(cmap: CmapDump) -> TotemTimers | None:
-    """Return what corosync itself says that it works with, or None where the map does not hold it."""
+    """Return the timers that a running corosync reports, or None if *cmap* does not contain them all."""
     found = {key: cmap.int(f"runtime.config.totem.{key}") for key in _RUNNING}
     values = {key: value for key, value in found.items() if value is not None}
     if len(values) < len(found):
@@ -75,7 +75,7 @@ def running(cmap: CmapDump) -> TotemTimers | None:
 
 def _running_links(cmap: CmapDump) -> tuple[LinkTimers, ...]:
     prefix, suffix = "runtime.config.totem.interface.", ".knet_ping_timeout"
-    # The timers of a link that was removed stay in the map.
+    # The timers of a removed link remain in the cmap.
     used = {match[1] for entry in cmap.under("nodelist.node.") if (match := _ADDRESS.search(entry.key))}
     links = []
     for entry in cmap.under(prefix):
@@ -90,26 +90,26 @@ def _running_links(cmap: CmapDump) -> tuple[LinkTimers, ...]:
 
 
 def counted_nodes(conf: CorosyncConf, nodes: int | None = None) -> int:
-    """Return how many of so many *nodes* the token grows with: those that have an address on link 0.
+    """Return how many nodes increase the token timeout in a cluster of *nodes*: those with an address on link 0.
 
-    Nodes that are still to come have the links of the others.
+    Nodes that are not in the nodelist yet are assumed to have the same links as the others.
     """
     on_link_0 = sum(any(number == 0 for number, _ in node.addresses) for node in conf.nodes)
     return on_link_0 + (nodes - len(conf.nodes) if nodes is not None and on_link_0 else 0)
 
 
 def growth(conf: CorosyncConf, counted: int) -> int:
-    """Return what so many *counted* nodes add to the token, in milliseconds."""
+    """Return the milliseconds that *counted* nodes add to the token timeout."""
     coefficient = whole(conf.section("totem"), "token_coefficient")
     return max(0, counted - 2) * (DEFAULTS["token_coefficient"] if coefficient is None else coefficient)
 
 
 def configured(conf: CorosyncConf, nodes: int | None = None, *, counted: int | None = None) -> TotemTimers:
-    """Return what corosync makes of a configuration.
+    """Return the timers that corosync derives from a configuration.
 
     Args:
-        nodes: how many nodes to reckon with; those of its nodelist unless given.
-        counted: how many of them the token grows with; those with an address on link 0 unless given.
+        nodes: the number of nodes; by default, the size of the nodelist.
+        counted: how many of them increase the token timeout; by default, those with an address on link 0.
     """
     counted = counted_nodes(conf, nodes) if counted is None else counted
     totem = conf.section("totem")
@@ -130,25 +130,25 @@ def configured(conf: CorosyncConf, nodes: int | None = None, *, counted: int | N
 
 
 def configured_links(conf: CorosyncConf, token: int) -> tuple[LinkTimers, ...]:
-    """Return the timers of every link of a configuration, with an effective token in milliseconds."""
-    sections = {interface_number(one): one for one in conf.section("totem").sections("interface")}
+    """Return the timers of every configured link, given the effective *token* timeout in milliseconds."""
+    sections = {interface_number(section): section for section in conf.section("totem").sections("interface")}
     links = []
     for number in sorted({number for node in conf.nodes for number, _ in node.addresses}):
-        own = sections.get(number, Section("interface", ()))
-        pongs = whole(own, "knet_pong_count") or DEFAULTS["knet_pong_count"]
-        timeout = whole(own, "knet_ping_timeout") or token // pongs
-        interval = whole(own, "knet_ping_interval") or token // (2 * pongs)
+        interface = sections.get(number, Section("interface", ()))
+        pongs = whole(interface, "knet_pong_count") or DEFAULTS["knet_pong_count"]
+        timeout = whole(interface, "knet_ping_timeout") or token // pongs
+        interval = whole(interface, "knet_ping_interval") or token // (2 * pongs)
         links.append(LinkTimers(number, interval, timeout, pongs))
     return tuple(links)
 
 
 def interface_number(section: Section) -> int:
-    """Return the link that an ``interface`` section is about; 0 where it does not say."""
+    """Return the link number of an ``interface`` section; 0 if it has none."""
     return whole(section, "linknumber") or 0
 
 
 def whole(section: Section, key: str) -> int | None:
-    """Return the number at *key*, or None where it is not written; a ParseError tells of anything else."""
+    """Return the integer value of *key*, or None if it is not set. Raise ParseError if it is not an integer."""
     setting = section.setting(key)
     if setting is None:
         return None
@@ -158,16 +158,16 @@ def whole(section: Section, key: str) -> int | None:
 
 
 def timers(totem: TotemTimers) -> Timers:
-    """Return how long things take with these timers, in seconds.
+    """Return the timeouts in seconds that follow from corosync's timers.
 
-    Every time is a bound for a healthy network and a machine that is not starved: reaching it is no proof that
-    something is lost, but a reason to look.
+    Each value is an upper bound for a healthy network and nodes that are not overloaded. Exceeding it is a reason to
+    investigate, but does not prove a failure.
     """
     token, consensus = totem.token / 1000, totem.consensus / 1000
     both = token + consensus
-    # Corosync looks at the time since the last answer between two pings.
+    # Corosync checks the time since the last pong only between two pings.
     down = [link.ping_timeout + link.ping_interval for link in totem.links]
-    # A ping may just have been missed; then so many answers in a row.
+    # One ping may just have been missed; after that, pong_count consecutive pongs are needed.
     up = [link.ping_timeout + (link.pong_count + 1) * link.ping_interval for link in totem.links]
     return Timers(
         token=token,
@@ -185,22 +185,22 @@ def timers(totem: TotemTimers) -> Timers:
 
 
 def slowest(several: Iterable[TotemTimers]) -> TotemTimers | None:
-    """Return the longest of every timer, or None of nothing: what bounds a cluster whose nodes do not agree."""
-    every = tuple(several)
-    if not every:
+    """Return the maximum of each timer, as a bound for nodes whose timers differ. None if *several* is empty."""
+    all_timers = tuple(several)
+    if not all_timers:
         return None
     links: dict[int, LinkTimers] = {}
-    for link in (link for one in every for link in one.links):
+    for link in (link for totem in all_timers for link in totem.links):
         links[link.link] = outlasting(links.get(link.link, link), link)
-    names = [one.name for one in fields(TotemTimers) if one.name != "links"]
-    longest = {name: max(getattr(one, name) for one in every) for name in names}
+    names = [field.name for field in fields(TotemTimers) if field.name != "links"]
+    longest = {name: max(getattr(totem, name) for totem in all_timers) for name in names}
     return TotemTimers(**longest, links=tuple(links[number] for number in sorted(links)))
 
 
 def cluster_timers(facts: ClusterFacts) -> Timers | None:
-    """Return the times of a cluster: by what its nodes run with, else by its newest configuration.
+    """Return the cluster's timeouts, from the running timers or else from the newest configuration.
 
-    None where neither was read: then nothing that needs a time limit may start.
+    Return None if neither was read. No operation that needs such a timeout may start then.
     """
     longest = slowest(
         found for node in facts.responding_nodes if node.cmap.value and (found := running(node.cmap.value))
@@ -212,19 +212,19 @@ def cluster_timers(facts: ClusterFacts) -> Timers | None:
 
 
 def links_follow(facts: ClusterFacts) -> Verdict:
-    """Does every node run the link timers that its configuration comes to?"""
+    """Check that every node runs the knet link timers that follow from its configuration."""
     for node in facts.nodes:
         conf, cmap = node.conf_running_file.value, node.cmap.value
-        works = running(cmap) if cmap else None
-        if conf is None or works is None:
+        effective = running(cmap) if cmap else None
+        if conf is None or effective is None:
             return unmet(f"the knet link timers that corosync uses on {node.name} could not be read")
-        if works.links != configured(conf.conf, works.nodes).links:
+        if effective.links != configured(conf.conf, effective.nodes).links:
             return unmet(f"corosync on {node.name} still uses the knet link timers from before its last reload")
     return MET
 
 
 def outlasting(before: AnyTimers, after: AnyTimers) -> AnyTimers:
-    """Return the longer of both for every time: what to wait for across a change of the timers themselves."""
+    """Return the maximum of each value, which is the time to wait across a change of the timers themselves."""
     return type(before)(
-        **{one.name: max(getattr(before, one.name), getattr(after, one.name)) for one in fields(before)}
+        **{field.name: max(getattr(before, field.name), getattr(after, field.name)) for field in fields(before)}
     )

@@ -1,4 +1,4 @@
-"""Corosync's timers as they work, the times that follow from them, and changes of ``totem`` settings."""
+"""Records for corosync's effective timers, the timeouts derived from them, and changes to ``totem`` settings."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ class LinkTimers:
     """The timers of one knet link, in milliseconds.
 
     Attributes:
-        ping_timeout: a link without an answer for so long is down.
-        pong_count: answers in a row until it is up again.
+        ping_timeout: the time without a pong after which the link is down.
+        pong_count: the number of consecutive pongs after which the link is up again.
     """
 
     link: int
@@ -23,17 +23,17 @@ class LinkTimers:
 
 @dataclass(frozen=True, slots=True)
 class TotemTimers:
-    """What corosync works with, times in milliseconds.
+    """The effective timers of corosync, in milliseconds.
 
     Attributes:
-        nodes: in the nodelist.
-        counted: those of them with an address on link 0: the token grows with these alone.
-        token: the effective token timeout: ``token + (counted - 2) * token_coefficient`` from three on.
-        consensus: how long a new membership may take to be agreed.
+        nodes: the number of nodes in the nodelist.
+        counted: the number of nodes with an address on link 0. Only these increase the token timeout.
+        token: the effective token timeout: ``token + (counted - 2) * token_coefficient`` from three nodes on.
+        consensus: how long the nodes may take to agree on a new membership.
         join: how long a node waits for join messages.
         hold: how long a node may hold the token of an idle ring.
-        token_retransmit: after which a token that was not answered is sent again.
-        token_retransmits_before_loss_const: how often, before it counts as lost.
+        token_retransmit: the time after which an unacknowledged token is retransmitted.
+        token_retransmits_before_loss_const: the number of retransmissions before the token counts as lost.
     """
 
     nodes: int
@@ -49,20 +49,20 @@ class TotemTimers:
 
 @dataclass(frozen=True, slots=True)
 class Timers:
-    """How long things take on this cluster, in seconds: what procedures wait for. docs/corosync.md has the formulas.
+    """The times in seconds that procedures wait for on this cluster. docs/corosync.md has the formulas.
 
     Attributes:
         token, consensus: the effective values.
-        worst_case: token and consensus: until those who are left have agreed to go on without a silent node.
-        node_loss: until the loss of a node shows in membership and quorum of the others, at most.
-        link_loss: until a link that carries nothing any more shows as down, at most.
-        link_return: until a link that works again, or is new, shows as connected, at most.
-        restart: what ``systemctl restart corosync`` may take until it returns, at most.
-        rejoin: from the restart of corosync until the node is a member again and its /etc/pve takes writes, at most.
-        ha_return: what the HA manager may need beyond that until it counts the node as online again.
-        reload: from the rename of corosync.conf until every member runs the new version, at most.
-        cut_shows: after a reload: from then on a cluster that it has cut shows itself. Until then quorum and the
-            write bit are green on all nodes, whatever happened.
+        worst_case: token plus consensus: the time until the remaining nodes agree to exclude an unresponsive node.
+        node_loss: the maximum time until the other nodes' membership and quorum reflect the loss of a node.
+        link_loss: the maximum time until a failed link is reported as down.
+        link_return: the maximum time until a recovered or new link is reported as connected.
+        restart: the maximum time until ``systemctl restart corosync`` returns.
+        rejoin: the maximum time from a corosync restart until the node is a member and its /etc/pve is writable.
+        ha_return: the additional time that the CRM may need to see the node as online again.
+        reload: the maximum time from the rename of corosync.conf until every member runs the new version.
+        cut_shows: the time after a reload until a split that the reload caused becomes visible. Until then, all nodes
+            appear quorate and writable, whatever has happened.
     """
 
     token: float
@@ -82,19 +82,19 @@ class Applies(StrEnum):
     """When a changed setting takes effect."""
 
     LIVE = "live"
-    """With the reload."""
+    """When corosync reloads its configuration."""
     RESTART = "restart"
-    """When corosync has been restarted, node by node."""
+    """When corosync has been restarted on each node."""
 
 
 @dataclass(frozen=True, slots=True)
 class SettingChange:
-    """One setting that changes.
+    """A change of one setting.
 
     Attributes:
-        key: as ``--set`` names it: ``token``, ``interface.1.knet_link_priority``.
-        old, new: the values in the file; None where it is not written and the default holds.
-        unit: of the values, such as ``ms``; empty where there is none.
+        key: the name that ``--set`` uses, such as ``token`` or ``interface.1.knet_link_priority``.
+        old, new: the values in the file; None if the setting is absent and the default applies.
+        unit: the unit of the values, such as ``ms``; empty if they have none.
     """
 
     key: str
@@ -106,13 +106,13 @@ class SettingChange:
 
 @dataclass(frozen=True, slots=True)
 class ConfEdit:
-    """One new corosync.conf, whole: what one reload applies.
+    """A complete new corosync.conf, which one reload applies.
 
     Attributes:
-        what: in a few words: ``remove link 1``.
-        text: what is written.
-        revert: the content before it, with a version that is higher by one: what undoes exactly this edit.
-        diff: unified, without its two head lines.
+        what: a short description, such as ``remove link 1``.
+        text: the new content.
+        revert: the content that undoes exactly this edit: the previous content, with the next higher version.
+        diff: a unified diff without its two header lines.
     """
 
     what: str

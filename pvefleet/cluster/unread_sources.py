@@ -1,4 +1,4 @@
-"""Sources that timed out: every report and every plan names them, and a plan that depends on one is refused."""
+"""Sources that timed out. Every report and plan lists them, and a plan that depends on one is refused."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def plan_findings(
     Args:
         findings: the procedure's own findings.
         required: attributes of :class:`NodeFacts` without which the plan may be wrong. The operator can accept that.
-        for_safety: the same, where the plan could lose data. That cannot be accepted.
+        for_safety: attributes without which the plan could lose data. The operator cannot accept that.
     """
     uses_guests = any(node.guests or node.ha or node.replication for node in facts.responding_nodes)
     blocking: set[Finding] = set()

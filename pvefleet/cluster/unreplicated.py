@@ -47,7 +47,7 @@ class DisplacedGuest:
 
 
 def displaced_guests(facts: ClusterFacts, node: str) -> Iterator[DisplacedGuest]:
-    """Yield the guests that may have unreplicated data on *node*. *facts* hold REPLICATION and HA."""
+    """Yield the guests that may have unreplicated data on *node*. Requires the REPLICATION and HA sections."""
     nodes = {other.pve_name: other for other in facts.nodes}
     target = next(other.pve_name for other in facts.nodes if other.name == node)
     jobs, owners = _jobs_and_owners(facts)

@@ -1,7 +1,7 @@
-"""Votes: what is left when a node stops, what ``pvecm expected`` takes, and in which order nodes are restarted.
+"""Vote arithmetic: the votes left when a node stops, the valid range of ``pvecm expected``, and the restart order.
 
-Reckoned from every node's own view, by what votequorum itself counts now: votes present, expected, and needed. A
-configuration says what should be; only the running numbers decide.
+The calculations use the present, expected and needed votes that votequorum reports on each node. The configuration is
+not used, because only the running values decide about quorum.
 """
 
 from __future__ import annotations
@@ -29,19 +29,19 @@ _TWO_NODE, _WAIT_FOR_ALL, _TIE_BREAKER = "2Node", "WaitForAll", "AutoTieBreaker"
 _KNOWN_FLAGS = frozenset(
     {"Quorate", "Qdevice", _TWO_NODE, _WAIT_FOR_ALL, _TIE_BREAKER, "LastManStanding", "AllowDownscale"}
 )
-"""What ``corosync-quorumtool`` may name. Last man standing and downscaling only ever lower what is needed, later."""
+"""The known ``corosync-quorumtool`` flags. LastManStanding and AllowDownscale can only lower the quorum, later on."""
 _LOWEST_WINS = 1
-"""``runtime.votequorum.atb_type``: in a tie the side with the lowest node id wins."""
+"""The value of ``runtime.votequorum.atb_type`` with which the partition that has the lowest node ID wins a tie."""
 
 
 @dataclass(frozen=True, slots=True)
 class VotesLeft:
-    """The votes that one node, the viewer, would count when another one has stopped.
+    """The votes that one node would count after another node has stopped.
 
     Attributes:
-        present: what it counts now, the QDevice's included.
-        quorate: would it keep quorum?
-        why: how, where that is not simply the majority.
+        present: the votes that the node counts now, including the QDevice's.
+        quorate: whether the node would stay quorate.
+        why: the explanation, unless a simple majority remains.
     """
 
     present: int
@@ -53,13 +53,13 @@ class VotesLeft:
 
 @dataclass(frozen=True, slots=True)
 class ExpectedRange:
-    """What ``pvecm expected N`` takes here.
+    """The values that are valid for ``pvecm expected N`` in a partition.
 
     Attributes:
-        lowest: the votes that are present: corosync takes nothing lower.
-        highest: the highest number that leaves, or makes, this partition quorate. With quorum corosync refuses what is
-            higher; without it takes it, to no use.
-        configured: the votes of all nodes and the QDevice, which a reload puts back; None where they are not known.
+        lowest: the votes present. Corosync rejects a lower value.
+        highest: the highest value with which the partition stays or becomes quorate. If the partition is quorate,
+            corosync rejects a higher value; if not, corosync accepts it, but quorum is not regained.
+        configured: the votes of all nodes and the QDevice, which a reload restores; None if unknown.
     """
 
     lowest: int
@@ -67,7 +67,7 @@ class ExpectedRange:
     configured: int | None
 
     def explained(self) -> tuple[str, ...]:
-        """Return the range in sentences for the operator."""
+        """Return sentences that explain the range to the operator."""
         lines = [
             f"votes present: {self.lowest}; corosync rejects a lower value for expected votes",
             f"with expected votes set to {self.highest + 1}, quorum would need {(self.highest + 1) // 2 + 1} votes, "
@@ -82,19 +82,19 @@ class ExpectedRange:
 
 
 def _unknown_flags(status: QuorumStatus) -> list[str]:
-    """Return features votequorum runs with whose arithmetic is not known here."""
+    """Return the votequorum flags whose effect on the vote arithmetic pvefleet does not know."""
     return [flag for flag in status.flags if flag not in _KNOWN_FLAGS]
 
 
 def votes_left(status: QuorumStatus, nodeid: int, *, tie_breaker: int | None = None) -> VotesLeft:
-    """Return what the viewer, whose *status* it is, would see when the node *nodeid* has stopped.
+    """Return the votes that the node which reported *status* would count after the node *nodeid* has stopped.
 
-    The QDevice's votes stay with the viewer if they are its own now: it decides for the part that keeps the majority,
-    and one node that stops leaves no two parts.
+    If the QDevice votes for that node now, it continues to do so: it votes for the partition that keeps the majority,
+    and stopping one node does not split the cluster.
 
     Args:
-        nodeid: one that is no member takes no votes along.
-        tie_breaker: ``runtime.votequorum.atb_type`` there; None where it was not read.
+        nodeid: the node that stops. If it is not a member, no votes are lost.
+        tie_breaker: the reporting node's ``runtime.votequorum.atb_type``; None if it was not read.
     """
     leaving = sum(member.votes for member in status.members if member.nodeid == nodeid)
     left = status.total_votes - leaving
@@ -103,7 +103,7 @@ def votes_left(status: QuorumStatus, nodeid: int, *, tie_breaker: int | None = N
     if not status.quorate:
         quorate, why = False, "already not quorate"
     elif left >= status.quorum:
-        # Of the two nodes one alone suffices: votequorum has set what is needed to 1 by itself.
+        # In two_node mode, votequorum has already lowered the quorum to 1, so one node is enough.
         two_node = _TWO_NODE in status.flags and status.quorum == 1
         quorate, why = True, "one vote is enough in two_node mode" if two_node else ""
     elif tie and staying and min(staying) < nodeid:
@@ -114,34 +114,34 @@ def votes_left(status: QuorumStatus, nodeid: int, *, tie_breaker: int | None = N
 
 
 def stop_findings(facts: ClusterFacts, node: str) -> Iterator[Finding]:
-    """Yield what speaks against stopping corosync on *node*, by the votes alone."""
+    """Yield the vote-related findings that block stopping corosync on *node*."""
     members = membership(facts)
     peer = members.by_name(node)
     if peer is None:
         yield VOTES_NOT_SEEN.finding(node, f"{node} is not in the nodelist of any corosync.conf that could be read")
         return
-    unseen = [one.name for one in facts.nodes if one.name != node and one.quorum.value is None]
-    unseen += [one.name for one in members.peers if not one.listed]
-    for name in unseen:
+    unread = [other.name for other in facts.nodes if other.name != node and other.quorum.value is None]
+    unread += [other.name for other in members.peers if not other.listed]
+    for name in unread:
         yield VOTES_NOT_SEEN.finding(name, f"the quorum status (vote count) of {name} could not be read")
-    views = [(one, one.quorum.value) for one in facts.responding_nodes if one.quorum.value is not None]
+    views = [(other, other.quorum.value) for other in facts.responding_nodes if other.quorum.value is not None]
     if len({frozenset(member.nodeid for member in status.members) for _, status in views}) > 1:
         parts = [
-            f"{', '.join(part.viewers)}: {', '.join(members.name_of(one) for one in sorted(part.members))}"
+            f"{', '.join(part.viewers)}: {', '.join(members.name_of(nodeid) for nodeid in sorted(part.members))}"
             for part in members.partitions
         ]
         yield DIFFERENT_MEMBERS_SEEN.finding(node, "the nodes report different corosync memberships", parts)
         return
     lost: list[str] = []
-    for seen, status in views:
+    for viewer, status in views:
         unknown = _unknown_flags(status)
         if unknown:
-            message = f"votequorum on {seen.name} uses unsupported flags: {', '.join(unknown)}"
-            yield UNKNOWN_VOTING_RULES.finding(seen.name, message)
-        elif seen.name != node:
-            after = votes_left(status, peer.nodeid, tie_breaker=_tie_breaker(seen))
+            message = f"votequorum on {viewer.name} uses unsupported flags: {', '.join(unknown)}"
+            yield UNKNOWN_VOTING_RULES.finding(viewer.name, message)
+        elif viewer.name != node:
+            after = votes_left(status, peer.nodeid, tie_breaker=_tie_breaker(viewer))
             if not after.quorate:
-                lost.append(f"{seen.name}: {after.why}")
+                lost.append(f"{viewer.name}: {after.why}")
     if lost:
         yield QUORUM_WOULD_BE_LOST.finding(node, f"the cluster would lose quorum without {node}", lost)
     yield from _waits_for_all(members, node, views)
@@ -150,13 +150,13 @@ def stop_findings(facts: ClusterFacts, node: str) -> Iterator[Finding]:
 def _waits_for_all(
     members: Membership, node: str, views: Sequence[tuple[NodeFacts, QuorumStatus]]
 ) -> Iterator[Finding]:
-    waiting = [seen.name for seen, status in views if _WAIT_FOR_ALL in status.flags]
+    waiting = [viewer.name for viewer, status in views if _WAIT_FOR_ALL in status.flags]
     present = {member.nodeid for _, status in views for member in status.members}
-    away = [peer.name for peer in members.peers if peer.nodeid not in present]
-    if waiting and away:
+    offline = [peer.name for peer in members.peers if peer.nodeid not in present]
+    if waiting and offline:
         message = (
             f"{node} would not regain quorum after a corosync restart: wait_for_all requires all nodes to be online "
-            f"(offline: {', '.join(away)})"
+            f"(offline: {', '.join(offline)})"
         )
         yield WOULD_WAIT_FOR_ALL.finding(node, message, [f"wait_for_all is enabled on {', '.join(waiting)}"])
 
@@ -166,18 +166,18 @@ def _tie_breaker(node: NodeFacts) -> int | None:
 
 
 def may_stop(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Would every other node keep quorum without *node*, by its own view? The check that procedures gate on."""
-    found = next(stop_findings(facts, node), None)
-    return unmet("; ".join((found.message, *found.evidence))) if found else MET
+    """Check that every other node would stay quorate without *node*, according to its own vote count."""
+    finding = next(stop_findings(facts, node), None)
+    return unmet("; ".join((finding.message, *finding.evidence))) if finding else MET
 
 
 def expected_range(status: QuorumStatus, configured: int | None = None) -> ExpectedRange:
-    """Return which numbers ``pvecm expected`` takes, by one node's view."""
+    """Return the valid range for ``pvecm expected``, according to one node's quorum status."""
     return ExpectedRange(status.total_votes, max(1, 2 * status.total_votes - 1), configured)
 
 
 def expected_findings(status: QuorumStatus, wanted: int, subject: str) -> Iterator[Finding]:
-    """Yield why ``pvecm expected`` *wanted* would be refused, or be of no use, on the node of that *status*."""
+    """Yield findings if ``pvecm expected`` *wanted* would fail or not help on the node that reported *status*."""
     valid = expected_range(status)
     if not valid.lowest <= wanted <= valid.highest:
         message = f"cannot set expected votes to {wanted}: the valid range is {valid.lowest} to {valid.highest}"
@@ -188,16 +188,16 @@ def expected_findings(status: QuorumStatus, wanted: int, subject: str) -> Iterat
 
 
 def least_risk_first(facts: ClusterFacts, nodes: Sequence[str] = ()) -> tuple[str, ...]:
-    """Return the order in which corosync is restarted: the nodes whose restart risks least come first.
+    """Return the order in which to restart corosync, starting with the nodes whose restart carries the least risk.
 
-    Nodes whose watchdog is released, then those with an armed one or one that was not seen, then the HA manager's, and
-    at the very end the node we stand on. Within each the order stays. Takes facts with HA; without *nodes* it is about
-    the whole nodelist.
+    Nodes with a released watchdog come first, then nodes whose watchdog is armed or unknown, then the CRM master, and
+    finally the node on which pvefleet runs. The order within each class is unchanged. *nodes* defaults to the whole
+    nodelist. Requires the HA section.
     """
     members = membership(facts)
     names = tuple(nodes) or tuple(peer.name for peer in members.peers)
     view = ha_view(facts, members)
     master = view.manager.master_node if view.manager else None
-    released = {agent.name for agent in view.agents if agent.watchdog is not None and not agent.watchdog.armed}
+    released = {lrm.name for lrm in view.agents if lrm.watchdog is not None and not lrm.watchdog.armed}
     risk = {name: (name == facts.here, name == master, name not in released) for name in names}
     return tuple(sorted(risk, key=risk.__getitem__))
