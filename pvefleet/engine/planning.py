@@ -16,7 +16,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.acceptance import Accept, require_fit, weigh
 from pvefleet.engine.observations import Looks
-from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step
+from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, SafetyCritical, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD
 
@@ -52,7 +52,9 @@ def about(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Acce
 
 def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, ...]:
     """Return the procedure's findings, with the timeouts that block it before them and other timeouts after them."""
-    unread = partial(plan_findings, facts, required=procedure.depends_on, for_safety=procedure.safety_depends_on)
+    for_safety = [path for path in procedure.depends_on if isinstance(path, SafetyCritical)]
+    for_safety += procedure.safety_depends_on
+    unread = partial(plan_findings, facts, required=procedure.depends_on, for_safety=for_safety)
     try:
         own = tuple(procedure.findings(facts))
     except (Refused, UsageError) as error:

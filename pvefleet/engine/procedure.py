@@ -14,6 +14,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 
@@ -26,6 +27,10 @@ REFUSED = 75
 
 class NothingToDo(Refused):
     """Raised by :meth:`Procedure.premise` if the goal already holds. The message describes the current state."""
+
+
+class SafetyCritical(str):
+    """An entry of ``Procedure.depends_on`` without which the plan could lose data. Its timeout cannot be accepted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -226,7 +231,6 @@ class Procedure(ABC, Generic[P]):
     the procedure refuses it. If one timed out on any node, the plan is refused until the operator accepts that."""
 
     safety_depends_on: ClassVar[tuple[str, ...]] = ()
-    """The same for attributes without which the plan could lose data. A timeout cannot be accepted."""
 
     premise_type: ClassVar[type[Any]]
     """The dataclass that :meth:`premise` returns."""
@@ -247,7 +251,6 @@ class Procedure(ABC, Generic[P]):
     """The command that shows the state of what this procedure changes. It is suggested after a refusal or failure."""
 
     told_once: ClassVar[frozenset[str]] = frozenset()
-    """Codes of findings that a run which nobody attends tells when they are new, and then no more."""
 
     @property
     @abstractmethod
@@ -282,16 +285,18 @@ class Procedure(ABC, Generic[P]):
 
     @property
     def repeated_as(self) -> str:
-        """Which one it is of several that are run again and again."""
         return ""
 
     @property
     def confirmation(self) -> str:
-        """The text that has to be typed; empty where a plain yes is enough: nothing is lost that is not accepted."""
         return ""
 
     def confirmation_text(self, premise: P) -> str:  # noqa: ARG002
-        """Return the text that has to be typed where it is one of the plan's numbers."""
+        """Return the text that the operator must type, or an empty string if a plain "yes" is enough.
+
+        A plain "yes" is enough if nothing is lost beyond the risks that the operator has accepted. *premise* is None
+        for a plan that has none, because it was refused or there is nothing to do.
+        """
         return self.confirmation
 
     def alternative_confirmations(self, premise: P) -> tuple[str, ...]:  # noqa: ARG002
@@ -327,7 +332,6 @@ class Procedure(ABC, Generic[P]):
 
     @property
     def afterwards(self) -> tuple[str, ...]:
-        """The same as :meth:`follow_up_notes`, where the options alone say it."""
         return ()
 
     @property
@@ -347,9 +351,13 @@ class Procedure(ABC, Generic[P]):
         return (), ""
 
     @property
+    def special_hosts(self) -> SpecialHosts:
+        """The hosts that the run does not treat as ordinary cluster members."""
+        return SpecialHosts()
+
+    @property
     def departing_nodes(self) -> tuple[str, ...]:
-        """Nodes that are gone before it ends: they keep neither journal nor lease."""
-        return ()
+        return self.special_hosts.departing
 
     @property
     def switched_off(self) -> tuple[str, ...]:
@@ -363,8 +371,7 @@ class Procedure(ABC, Generic[P]):
 
     @property
     def presumed_down(self) -> tuple[str, ...]:
-        """Nodes that it takes for lost: a login is tried there only where evidence is asked for."""
-        return ()
+        return self.special_hosts.presumed_down
 
     @property
     def operator_statements(self) -> Mapping[str, OperatorStatement]:
@@ -378,5 +385,4 @@ class Procedure(ABC, Generic[P]):
 
     @property
     def qnetd_address(self) -> str:
-        """The QNetd server that is looked at too."""
-        return ""
+        return self.special_hosts.qnetd_address
