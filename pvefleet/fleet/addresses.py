@@ -1,4 +1,4 @@
-"""Addresses as an operator writes them in hosts.toml: ``HOST``, ``HOST:PORT``, ``IPv6``, ``[IPv6]:PORT``."""
+"""Parse and order the addresses in hosts.toml: ``HOST``, ``HOST:PORT``, ``IPv6`` or ``[IPv6]:PORT``."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _BRACKETED = re.compile(r"\[([^\]]*)\](?::(.*))?\Z", re.DOTALL)
 
 
 def parse_endpoint(text: str, default_port: int) -> Endpoint:
-    """Read *text* as an address with an optional port; ValueError, with the reason, where it is neither."""
+    """Parse an address with an optional port. Raise ValueError, with the reason, if *text* is invalid."""
     if is_ip(text):
         return Endpoint(text, default_port)
     bracketed = _BRACKETED.match(text)
@@ -29,7 +29,7 @@ def parse_endpoint(text: str, default_port: int) -> Endpoint:
 
 
 def check_host(text: str) -> None:
-    """Raise ValueError, with the reason, where *text* is neither an IP address nor a host name without a port."""
+    """Raise ValueError, with the reason, unless *text* is an IP address or a host name without a port."""
     if is_ip(text):
         return
     if "@" in text:
@@ -40,7 +40,7 @@ def check_host(text: str) -> None:
 
 
 def is_ip(text: str) -> bool:
-    """Tell whether *text* is an IPv4 or IPv6 address (an IPv6 one may carry a ``%zone``)."""
+    """Check whether *text* is an IPv4 or IPv6 address. An IPv6 address may have a ``%zone``."""
     try:
         ipaddress.ip_address(text)
     except ValueError:
@@ -49,7 +49,7 @@ def is_ip(text: str) -> bool:
 
 
 def check_port(number: int) -> None:
-    """Raise ValueError where *number* cannot be a TCP port."""
+    """Raise ValueError if *number* is not a valid TCP port."""
     if not 1 <= number <= 65535:
         raise ValueError(f"{number} is not a TCP port (1 to 65535)")
 
@@ -63,21 +63,21 @@ def _port(text: str) -> int:
 
 
 def outer_addresses(entry: NodeEntry) -> tuple[Endpoint, ...]:
-    """Return the addresses at which *entry* may be reached from here, in the order to try them.
+    """Return the addresses at which this host may reach *entry*, in the order in which to try them.
 
-    The link addresses come last, unless a loopback address leads to the node: then a forwarder stands in front of it,
-    and what a link address means on this side of it is anybody's guess.
+    The link addresses come last. They are omitted if the node's address is a loopback address: the node is then behind
+    a port forward, and on this side of it a link address could belong to any host.
     """
-    stated = (entry.endpoint, *entry.alternatives)
+    configured = (entry.endpoint, *entry.alternatives)
     if entry.endpoint.is_loopback:
-        return stated
+        return configured
     links = tuple(Endpoint(address, entry.endpoint.port) for _, address in entry.links)
-    return tuple(dict.fromkeys((*stated, *links)))
+    return tuple(dict.fromkeys((*configured, *links)))
 
 
 def inner_addresses(entry: NodeEntry) -> tuple[Endpoint, ...]:
-    """Return the addresses at which another node of the cluster may reach *entry*: its links first."""
+    """Return the addresses at which another node of the cluster may reach *entry*, link addresses first."""
     port = SSH_PORT if entry.endpoint.is_loopback else entry.endpoint.port
     links = tuple(Endpoint(address, port) for _, address in entry.links)
-    stated = tuple(place for place in (entry.endpoint, *entry.alternatives) if not place.is_loopback)
-    return tuple(dict.fromkeys((*links, *stated)))
+    configured = tuple(endpoint for endpoint in (entry.endpoint, *entry.alternatives) if not endpoint.is_loopback)
+    return tuple(dict.fromkeys((*links, *configured)))

@@ -1,4 +1,4 @@
-"""Opening a node's BMC, of whatever kind it is."""
+"""Create the client for a node's BMC, Redfish or IPMI."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from pvefleet.core.inventory import BmcEntry
 
 
 def open_bmc(node: str, entry: BmcEntry, *, password: Callable[[], str], clock: Callable[[], float], path: str) -> Bmc:
-    """Return the BMC of *node*, as *entry* describes it; nothing is connected yet.
+    """Return a client for the BMC of *node* that *entry* describes. It does not connect yet.
 
     Args:
-        password: called once at most, when it is needed.
-        clock: our own time in seconds since the epoch.
-        path: where programs are looked for, as in ``PATH``.
+        password: returns the password. It is called at most once, when the password is first needed.
+        clock: returns the local time in seconds since the epoch.
+        path: the search path for programs, in the format of ``PATH``.
     """
     if entry.type == "redfish":
         from pvefleet.fleet.bmc_redfish import RedfishBmc

@@ -1,4 +1,4 @@
-"""A BMC that speaks IPMI, by the program ``ipmitool``: its password is in that process's environment, nowhere else."""
+"""An IPMI client that runs ``ipmitool``. The password is passed only in that process's environment."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from pvefleet.fleet.local import LocalNode
 
 _SECONDS = 12.0
 _ONCE = ("-N", "2", "-R", "2")
-"""Seconds that a packet is waited for, and how often it is sent: ipmitool's own limits come before ours."""
+"""The timeout per packet and the number of attempts, chosen so that ipmitool gives up before pvefleet does."""
 
 _STATES = {"Chassis Power is on": Power.ON, "Chassis Power is off": Power.OFF}
 _NOT_FOUND = 127
 
 
 class IpmitoolBmc:
-    """One node's BMC; see :func:`pvefleet.fleet.bmc.open_bmc`."""
+    """The client for one node's BMC; see :func:`pvefleet.fleet.bmc.open_bmc`."""
 
     def __init__(
         self, node: str, entry: BmcEntry, password: Callable[[], str], clock: Callable[[], float], *, path: str
@@ -36,11 +36,11 @@ class IpmitoolBmc:
     def status(self) -> PowerReading:
         """Run ``chassis power status``; see :meth:`pvefleet.core.bmc.Bmc.status`."""
         try:
-            said = self._run("status").text.strip()
+            output = self._run("status").text.strip()
         except TimedOut as error:
             raise BmcError(self.node, f"the BMC of {self.node} ({self.where}) did not respond") from error
-        power = _STATES.get(said, Power.UNKNOWN)
-        line = said.splitlines()[0][:200] if said else "no output"
+        power = _STATES.get(output, Power.UNKNOWN)
+        line = output.splitlines()[0][:200] if output else "no output"
         return PowerReading(self._clock(), power, f"{line} ({self.where})")
 
     def off(self) -> None:
@@ -60,8 +60,8 @@ class IpmitoolBmc:
             raise OutcomeUnknown(self.node, message, hint=hint) from error
 
     def _run(self, action: str) -> CommandResult:
-        place = ("-H", self._entry.endpoint.host, "-p", str(self._entry.endpoint.port), "-U", self._entry.user)
-        argv = ("ipmitool", "-I", "lanplus", *place, "-E", *_ONCE, "chassis", "power", action)
+        target_options = ("-H", self._entry.endpoint.host, "-p", str(self._entry.endpoint.port), "-U", self._entry.user)
+        argv = ("ipmitool", "-I", "lanplus", *target_options, "-E", *_ONCE, "chassis", "power", action)
         if self._secret is None:
             self._secret = self._password()
         environment = {"PATH": self._path, "LC_ALL": "C.UTF-8", "HOME": "/", "IPMI_PASSWORD": self._secret}
@@ -74,6 +74,6 @@ class IpmitoolBmc:
         if result.exit == _NOT_FOUND:
             hint = 'install it (apt install ipmitool), or set type = "redfish" for this BMC in hosts.toml'
             raise BmcError(self.node, "ipmitool is not installed on this workstation", hint=hint)
-        said = (result.error_text + result.text).replace(self._secret or "\0", "***").strip().splitlines()
-        why = said[0][:200] if said else f"ipmitool exited with code {result.exit}"
-        raise BmcError(self.node, f"chassis power {action} failed on the BMC of {self.node} ({self.where}): {why}")
+        output_lines = (result.error_text + result.text).replace(self._secret or "\0", "***").strip().splitlines()
+        reason = output_lines[0][:200] if output_lines else f"ipmitool exited with code {result.exit}"
+        raise BmcError(self.node, f"chassis power {action} failed on the BMC of {self.node} ({self.where}): {reason}")

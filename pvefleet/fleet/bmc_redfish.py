@@ -1,7 +1,7 @@
-"""A BMC that speaks Redfish: JSON over HTTPS, by the standard library alone.
+"""A Redfish client (JSON over HTTPS) that uses only the standard library.
 
-Nothing, the password least of all, is sent before the certificate is known to be the right one. Every request has a
-connection of its own and one limit over all of it, however slowly the other side drips.
+Nothing, in particular no password, is sent before the certificate has been verified. Each request uses its own
+connection and has one overall timeout, however slowly the BMC sends its response.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.debug_log import call_logged
 
 _SECONDS = 8.0
-"""For one request, from the first packet to the last byte; a BMC is a slow little computer."""
+"""The timeout of one request, from the first packet to the last byte. BMCs are slow."""
 
 _MOST = 1 << 20
 _REDIRECTS = {"GET": (301, 302, 307, 308), "POST": (307, 308)}
-"""HTTP statuses that send the same request elsewhere, and mean that nothing was done."""
+"""The HTTP statuses, by method, that redirect a request unchanged and mean that it had no effect."""
 _MOST_REDIRECTS = 5
 _ID = "@odata.id"
 _HTTPS = 443
@@ -38,7 +38,7 @@ _POWER = {"Off": Power.OFF, "On": Power.ON, "PoweringOn": Power.ON, "PoweringOff
 
 
 class RedfishBmc:
-    """One node's BMC; see :func:`pvefleet.fleet.bmc.open_bmc`. *seconds* is the limit of one request."""
+    """The client for one node's BMC; see :func:`pvefleet.fleet.bmc.open_bmc`. *seconds* is the request timeout."""
 
     def __init__(
         self,
@@ -72,24 +72,26 @@ class RedfishBmc:
         return PowerReading(self._clock(), power, f"PowerState {json.dumps(state)} ({self.where})", machine)
 
     def off(self) -> None:
-        """Order ``ForceOff``; see :meth:`pvefleet.core.bmc.Bmc.off`."""
+        """Request ``ForceOff``; see :meth:`pvefleet.core.bmc.Bmc.off`."""
         self._reset(("ForceOff",), "does not support a forced power-off")
 
     def on(self) -> None:
-        """Order ``On``; see :meth:`pvefleet.core.bmc.Bmc.on`. Some controllers offer ``ForceOn`` alone."""
+        """Request ``On``; see :meth:`pvefleet.core.bmc.Bmc.on`. Some BMCs support only ``ForceOn``."""
         self._reset(("On", "ForceOn"), "does not support powering on")
 
     def _reset(self, words: Sequence[str], problem: str) -> None:
-        """Order the first of *words* that the controller offers."""
+        """Request the first reset type in *words* that the BMC supports."""
         action = _table(_table(self._system(), "Actions"), _RESET)
         target = action.get("target")
         if not isinstance(target, str) or not target.startswith("/"):
             raise self._problem("does not provide the Redfish action ComputerSystem.Reset")
         allowed = action.get("ResetType@Redfish.AllowableValues")
-        word = next((one for one in words if not isinstance(allowed, list) or one in allowed), "")
-        if not word:
+        reset_type = next(
+            (candidate for candidate in words if not isinstance(allowed, list) or candidate in allowed), ""
+        )
+        if not reset_type:
             raise self._problem(f"{problem}; supported reset types: {', '.join(map(str, allowed or ()))}")
-        self._ask("POST", target, {"ResetType": word})
+        self._ask("POST", target, {"ResetType": reset_type})
 
     def _system(self) -> Mapping[str, Any]:
         if not self._path:
@@ -97,11 +99,11 @@ class RedfishBmc:
             if not systems.startswith("/"):
                 raise self._problem("does not list any Redfish systems")
             members = self._ask("GET", systems).get("Members")
-            self._path = self._chosen([_text(one, _ID) for one in members or () if isinstance(one, dict)])
+            self._path = self._chosen([_text(member, _ID) for member in members or () if isinstance(member, dict)])
         return self._ask("GET", self._path)
 
     def _chosen(self, paths: Sequence[str]) -> str:
-        """Return the system that hosts.toml names, or the only one there is."""
+        """Return the path of the system that hosts.toml names, or of the only system."""
         by_id = {path.rstrip("/").rpartition("/")[2]: path for path in paths if path.startswith("/")}
         wanted = self._entry.system
         if wanted in by_id:
@@ -110,13 +112,13 @@ class RedfishBmc:
             return next(iter(by_id.values()))
         known = ", ".join(by_id) or "none"
         hint = 'set the ID of the node\'s Redfish system in its bmc table in hosts.toml: system = "ID"'
-        what = f"has no system {wanted} (available: {known})"
+        problem = f"has no system {wanted} (available: {known})"
         if not wanted:
-            what = f"manages {len(by_id)} systems ({known}), but exactly one was expected"
-        raise self._problem(what, hint)
+            problem = f"manages {len(by_id)} systems ({known}), but exactly one was expected"
+        raise self._problem(problem, hint)
 
     def _ask(self, method: str, path: str, body: Mapping[str, str] | None = None) -> Mapping[str, Any]:
-        """Make a request, wherever it is sent on to; return the JSON object that answers it, empty without a body."""
+        """Send a request and follow redirects. Return the response's JSON object, which is empty without a body."""
         for _ in range(1 + _MOST_REDIRECTS):
             status, content, location = self._request(method, path, body)
             if not location or status not in _REDIRECTS[method]:
@@ -125,21 +127,21 @@ class RedfishBmc:
         raise self._problem(f"sent too many HTTP redirects, the last one to {path}")
 
     def _followed(self, path: str, location: str) -> str:
-        """Return the path that a request is sent on to: on the same controller, or it is not followed."""
+        """Return the path that a redirect points to. Raise BmcError if it leads away from this BMC."""
         endpoint = self._entry.endpoint
         host = f"[{endpoint.host}]" if ":" in endpoint.host else endpoint.host
         try:
-            to = urlsplit(urljoin(f"https://{host}:{endpoint.port}{path}", location))
-            there = (to.scheme, to.hostname, to.port or _HTTPS)
+            url = urlsplit(urljoin(f"https://{host}:{endpoint.port}{path}", location))
+            origin = (url.scheme, url.hostname, url.port or _HTTPS)
         except ValueError:
-            there = ("", None, 0)
-        if there != ("https", endpoint.host.lower(), endpoint.port) or to.username is not None:
+            origin = ("", None, 0)
+        if origin != ("https", endpoint.host.lower(), endpoint.port) or url.username is not None:
             hint = "if that is the correct address of the BMC, set it in hosts.toml"
             raise self._problem(f"redirects to another address, which was not followed: {location[:200]}", hint)
-        return f"{to.path}?{to.query}" if to.query else to.path or "/"
+        return f"{url.path}?{url.query}" if url.query else url.path or "/"
 
     def _request(self, method: str, path: str, body: Mapping[str, str] | None) -> tuple[int, bytes, str]:
-        """Make one request; return status, content, and where it is to be made instead."""
+        """Send one request. Return the status, the body and the ``Location`` header."""
         if not self._login:
             pair = f"{self._entry.user}:{self._password()}".encode()
             self._login = f"Basic {base64.b64encode(pair).decode('ascii')}"
@@ -188,8 +190,8 @@ class RedfishBmc:
         except ValueError as error:
             raise self._problem(f"returned invalid JSON for {path} (HTTP {status})") from error
         if not 200 <= status < 300:
-            said = _text(_table(document, "error"), "message")[:200] if isinstance(document, dict) else ""
-            raise self._problem(f"returned HTTP {status} for {path}" + (f": {said}" if said else ""))
+            detail = _text(_table(document, "error"), "message")[:200] if isinstance(document, dict) else ""
+            raise self._problem(f"returned HTTP {status} for {path}" + (f": {detail}" if detail else ""))
         if not isinstance(document, dict):
             raise self._problem(f"did not return a JSON object for {path}")
         return document
@@ -199,7 +201,7 @@ class RedfishBmc:
 
     @contextmanager
     def _limited(self, connection: _PinnedConnection) -> Iterator[None]:
-        """Hang up when the time is over, whatever the connection is doing then, and in any case at the end."""
+        """Close *connection* at the timeout, even if it is blocked, and in any case when the context exits."""
         alarm = threading.Timer(self._seconds, connection.give_up)
         alarm.daemon = True
         alarm.start()
@@ -211,7 +213,7 @@ class RedfishBmc:
 
 
 class _PinnedConnection(http.client.HTTPSConnection):
-    """A connection that is closed again, with nothing sent, where the certificate is another than the pinned one."""
+    """A connection that closes without sending anything if the certificate differs from the pinned certificate."""
 
     def __init__(self, entry: BmcEntry, seconds: float) -> None:
         context = ssl.create_default_context(cafile=None if entry.cafile is None else str(entry.cafile))
@@ -226,24 +228,24 @@ class _PinnedConnection(http.client.HTTPSConnection):
         super().connect()
         if not self._fingerprint:
             return
-        shown = hashlib.sha256(self.sock.getpeercert(binary_form=True) or b"").hexdigest()
-        if shown != self._fingerprint:
+        fingerprint = hashlib.sha256(self.sock.getpeercert(binary_form=True) or b"").hexdigest()
+        if fingerprint != self._fingerprint:
             self.close()
-            raise ssl.SSLCertVerificationError(f"unexpected fingerprint SHA256:{shown}")
+            raise ssl.SSLCertVerificationError(f"unexpected fingerprint SHA256:{fingerprint}")
 
     def give_up(self) -> None:
-        """Hang up, which wakes whoever reads or writes here."""
+        """Shut down the socket, which wakes any thread that reads from it or writes to it."""
         self._given_up = True
         with suppress(OSError, AttributeError):
             self.sock.shutdown(socket.SHUT_RDWR)
 
     def why(self, error: Exception) -> str:
-        """Say in a few words what *error* on this connection means."""
+        """Return a short description of *error*, which occurred on this connection."""
         return "timed out" if self._given_up or isinstance(error, TimeoutError) else _why(error)
 
 
 def _distrust(error: ssl.SSLCertVerificationError) -> str:
-    # OpenSSL's own errors carry a message; ours is their text.
+    # OpenSSL's errors have verify_message. The error for a wrong fingerprint has its text as the last argument.
     return str(getattr(error, "verify_message", "") or error.args[-1])
 
 

@@ -1,4 +1,4 @@
-"""A process of ours in a session of its own: fed, read and ended without ever being waited for beyond a limit."""
+"""Run a child process in its own session. Writing to it, reading from it and stopping it all have a timeout."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ from typing import IO
 from pvefleet.core.node import MOST_PRINTED, CommandResult
 
 _KILL_AFTER = 2.0
-"""Seconds from SIGTERM to SIGKILL, as ``timeout -k 2`` has it on a remote node."""
+"""Seconds from SIGTERM to SIGKILL, like ``timeout -k 2`` on a remote node."""
 
 _REAP = 1.0
-"""Seconds a killed process gets to disappear; one in uninterruptible sleep does not, and is left behind."""
+"""Seconds to wait for a killed process to exit. A process in uninterruptible sleep does not, and is abandoned."""
 
 _CHUNK = 1 << 18
 
 
 class Child:
-    """One process and its three pipes, watched from a single thread."""
+    """A child process and its three pipes, served by a single thread."""
 
     def __init__(self, argv: Sequence[str], stdin: bytes, environment: Mapping[str, str] | None = None) -> None:
         self._process = process = subprocess.Popen(
@@ -53,39 +53,39 @@ class Child:
 
     @property
     def exited(self) -> bool:
-        """Has it ended? It is not reaped by looking, so that its process group stays its own until we are done."""
+        """Whether the process has exited. This does not reap it, so its process group ID cannot be reused yet."""
         if self._process.returncode is not None:
             return True
         return os.waitid(os.P_PID, self._process.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
 
     @property
     def floods(self) -> bool:
-        """Has it printed more than anybody can use?"""
+        """Whether the process has exceeded the output limit."""
         return self._room < 0
 
     @property
     def printed(self) -> bytes:
-        """Its standard output so far."""
+        """The standard output received so far."""
         return b"".join(self._output["stdout"])
 
     def ends_by(self, deadline: float) -> bool:
-        """Move bytes until both outputs are closed and the process has ended.
+        """Transfer input and output until both outputs are closed and the process has exited.
 
-        False if that is not so by *deadline*, or if it prints too much before it is stopped.
+        Return False if that has not happened by *deadline*, or if the output limit is exceeded before :meth:`stop`.
         """
         while "stdout" in self._pipes or "stderr" in self._pipes:
             if self.floods and not self._stopped:
                 return False
-            left = deadline - time.monotonic()
-            ready = self._selector.select(left) if left > 0 else []
-            if not ready and left <= 0:
+            remaining = deadline - time.monotonic()
+            ready = self._selector.select(remaining) if remaining > 0 else []
+            if not ready and remaining <= 0:
                 return False
             for key, _ in ready:
                 self._move(key.data)
         return self._wait_exit(deadline)
 
     def stop(self) -> bool:
-        """End its process group: SIGTERM, then SIGKILL; False if it is still there after that."""
+        """Send SIGTERM, then SIGKILL, to the process group. Return False if the process is still running."""
         self._stopped = True
         self._signal(signal.SIGTERM)
         if self.ends_by(time.monotonic() + _KILL_AFTER):
@@ -94,15 +94,15 @@ class Child:
         return self.ends_by(time.monotonic() + _REAP) or self.exited
 
     def result(self) -> CommandResult:
-        """Reap it and say what it left behind."""
+        """Reap the process and return its exit status and output."""
         code = self._process.wait()
         status = 128 - code if code < 0 else code
         return CommandResult(status, self.printed, b"".join(self._output["stderr"]))
 
     def abandon(self) -> None:
-        """Let go of pipes and process whatever state they are in; a thread reaps what cannot be reaped now.
+        """Release the pipes and the process, in any state. If the process cannot be reaped now, a thread reaps it.
 
-        A process that still runs (an interrupt came) is asked to end, as by Ctrl-C in a shell.
+        A process that is still running, as after an interrupt, gets SIGTERM, similar to Ctrl-C in a shell.
         """
         if not self.exited:
             self._signal(signal.SIGTERM)
@@ -139,13 +139,13 @@ class Child:
         pipe.close()
 
     def _wait_exit(self, deadline: float) -> bool:
-        watched = os.pidfd_open(self._process.pid)
+        pidfd = os.pidfd_open(self._process.pid)
         try:
             with selectors.DefaultSelector() as selector:
-                selector.register(watched, selectors.EVENT_READ)
+                selector.register(pidfd, selectors.EVENT_READ)
                 return bool(selector.select(max(0.0, deadline - time.monotonic())))
         finally:
-            os.close(watched)
+            os.close(pidfd)
 
     def _signal(self, number: signal.Signals) -> None:
         with suppress(ProcessLookupError, PermissionError):

@@ -1,4 +1,4 @@
-"""The only place that reads clocks, the environment and the terminal. Everything else is handed what it needs."""
+"""Access to clocks, environment variables and the terminal. Other modules receive these as an argument."""
 
 from __future__ import annotations
 
@@ -18,38 +18,38 @@ from pvefleet.core.errors import UsageError
 from pvefleet.fleet.places import typed_path
 
 _NODE_STATE = "/var/lib/pvefleet/operator"
-"""Where runs are kept that somebody began on the node: beside its own copies, not in them."""
+"""The state directory for runs that are started on a node. It is separate from the node's copies of run journals."""
 _STEADY = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 _BEGAN = time.time() - time.clock_gettime(_STEADY)
 
 
 @dataclass(frozen=True, slots=True)
 class Environment:
-    """What surrounds this process.
+    """The environment of this process.
 
-    *interactive*: can a question be asked (standard input and error are terminals)?
+    *interactive* is True if the operator can be prompted, that is, if standard input and standard error are terminals.
     """
 
     variables: Mapping[str, str]
     interactive: bool
 
     def clock(self) -> float:
-        """Return our time in seconds since the epoch."""
+        """Return the local time in seconds since the epoch."""
         return time.time()
 
     def monotonic(self) -> float:
-        """Return seconds that only ever go up evenly, also while this machine sleeps: for durations.
+        """Return a monotonic time in seconds, for measuring durations. It also advances while the host is suspended.
 
-        They are near those of :meth:`clock` until somebody sets that.
+        The value is close to that of :meth:`clock` until the system clock is set.
         """
         return _BEGAN + time.clock_gettime(_STEADY)
 
     def pause(self, seconds: float) -> None:
-        """Wait; an interrupt ends it."""
+        """Sleep for *seconds*. An interrupt ends the sleep."""
         time.sleep(seconds)
 
     def timestamp(self) -> str:
-        """Return our time as UTC ISO 8601 text with seconds."""
+        """Return the current time in UTC as ISO 8601 text with seconds."""
         return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
     def nonce(self) -> str:
@@ -57,30 +57,30 @@ class Environment:
         return secrets.token_hex(16)
 
     def hostname(self) -> str:
-        """Return this machine's own name, as ``uname -n`` prints it."""
+        """Return the local host name, as ``uname -n`` prints it."""
         return socket.gethostname()
 
     def user(self) -> str:
-        """Return the name of whoever runs this; the number of one without a name."""
+        """Return the name of the current user, or the user ID if it has no name."""
         try:
             return getpass.getuser()
         except (KeyError, OSError):
             return str(os.getuid())
 
     def executable(self, name: str) -> bool:
-        """Is there a program called *name* in one of the places where Proxmox VE installs its own?"""
-        return any((Path(folder) / name).exists() for folder in ("/usr/bin", "/usr/sbin"))
+        """Check whether a program called *name* exists in the directories where Proxmox VE installs its programs."""
+        return any((Path(directory) / name).exists() for directory in ("/usr/bin", "/usr/sbin"))
 
     def state_folder(self) -> Path:
-        """Return this machine's own folder for what has to outlive a process: ``PVEFLEET_STATE``, else the user's."""
-        named = self.variables.get("PVEFLEET_STATE")
-        if named:
-            return typed_path(named).absolute()
+        """Return the local directory for persistent state: ``PVEFLEET_STATE``, or else the user's state directory."""
+        configured = self.variables.get("PVEFLEET_STATE")
+        if configured:
+            return typed_path(configured).absolute()
         from platformdirs import user_state_path
 
-        with suppress(RuntimeError):  # what it says of a user without a home, in its later versions
-            if (folder := user_state_path("pvefleet")).is_absolute():
-                return folder
+        with suppress(RuntimeError):  # newer versions of platformdirs raise this if the user has no home directory
+            if (directory := user_state_path("pvefleet")).is_absolute():
+                return directory
         raise UsageError(
             "cannot store run journals: the current user has no home directory",
             hint="set another directory: PVEFLEET_STATE=DIRECTORY",
@@ -93,5 +93,5 @@ def current() -> Environment:
 
 
 def with_node_state(environment: Environment) -> Environment:
-    """Return *environment* with a node's own folder for its state, unless another one is named."""
+    """Return *environment* with the state directory that is used on a node, unless ``PVEFLEET_STATE`` is set."""
     return replace(environment, variables={"PVEFLEET_STATE": _NODE_STATE, **environment.variables})

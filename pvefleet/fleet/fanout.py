@@ -1,4 +1,4 @@
-"""One piece of work on many nodes side by side: bounded, in order, and never held up by one node."""
+"""Run a function on many nodes in parallel, with limited concurrency, ordered results and a timeout per node."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ def fan_out(
     seconds: float,
     heard: Callable[[Outcome[T]], None] = lambda _: None,
 ) -> tuple[Outcome[T], ...]:
-    """Do *work* on every node, each in a thread of its own, *limit* nodes at the same time.
+    """Call *work* for every node, each in its own thread, with at most *limit* nodes at a time.
 
-    A node that is still busy *seconds* after its own start is given up on: its place goes to the next one, and its
-    thread, a daemon, does not keep the process from ending. *heard* is handed each node's outcome as it comes.
+    A node that has not finished *seconds* after its own start is abandoned, and the next node starts. The abandoned
+    thread is a daemon, so it does not keep the process from exiting. *heard* is called with each outcome as it arrives.
 
     Returns:
-        One outcome per node, in the order given. Whatever *work* raises is that node's error: a NodeError as it is,
-        another PvefleetError with its own exit code, anything else as a bug with exit code 1 (its cause attached).
+        One outcome per node, in the order given. An exception from *work* becomes that node's error: a NodeError is
+        kept, another PvefleetError keeps its exit code, and any other is a bug with exit code 1 and its cause attached.
     """
     if limit < 1:
         raise ValueError(f"limit must be at least 1, not {limit}")
@@ -43,24 +43,24 @@ def fan_out(
         running = [entry for entry in running if entry[1] not in outcomes]
         heapq.heapify(running)
         while waiting and len(running) < limit:
-            number, node = waiting.pop()
-            heapq.heappush(running, (time.monotonic() + seconds, number))
+            index, node = waiting.pop()
+            heapq.heappush(running, (time.monotonic() + seconds, index))
             threading.Thread(
-                target=_one, args=(number, node, work, finished), name=f"fan-out-{node.name}", daemon=True
+                target=_one, args=(index, node, work, finished), name=f"fan-out-{node.name}", daemon=True
             ).start()
         try:
-            number, outcome = finished.get(timeout=max(0.0, running[0][0] - time.monotonic()))
+            index, outcome = finished.get(timeout=max(0.0, running[0][0] - time.monotonic()))
         except queue.Empty:
-            number = running[0][1]
-            outcome = _given_up(nodes[number], seconds)
-        if number not in outcomes:
-            outcomes[number] = outcome
+            index = running[0][1]
+            outcome = _given_up(nodes[index], seconds)
+        if index not in outcomes:
+            outcomes[index] = outcome
             heard(outcome)
-    return tuple(outcomes[number] for number in range(len(nodes)))
+    return tuple(outcomes[index] for index in range(len(nodes)))
 
 
 def beside(work: Callable[[], T]) -> Callable[[], T]:
-    """Begin *work* in a thread that does not keep the process from ending; return what waits for its result."""
+    """Start *work* in a daemon thread. Return a function that waits for its result."""
     future: Future[T] = Future()
 
     def run() -> None:

@@ -1,4 +1,4 @@
-"""What a task sees: the cluster, the nodes it acts on, and a way to work on all of them at once."""
+"""The object that a task receives: the cluster, the target nodes, and methods to work on nodes in parallel."""
 
 from __future__ import annotations
 
@@ -21,29 +21,29 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _MARGIN = 3.0
-"""Seconds that a fan-out waits beyond the limits of what it runs, so that those limits speak first."""
+"""Seconds that a fan-out waits beyond the timeouts of its work, so that those timeouts are reported first."""
 
 
 @dataclass(frozen=True, slots=True)
 class Fleet:
-    """One cluster and the share of it that a command is about.
+    """A cluster and the nodes in it that a command acts on.
 
     Attributes:
-        cluster: its name in hosts.toml; empty on a node that looks at itself.
-        targets: what ``-H`` named, else every node of the cluster.
-        entries: every node of the cluster.
-        nodes: a way to each of the entries, in the same order; nothing is connected before the first command.
-        here: the node that looks at itself alone (``inv`` on a node), or empty.
-        stands_on: the node that we run on, and reach the others from by the system's ``ssh``; else empty.
-        inventory: hosts.toml, or what a node knows of its cluster; None on one that asks nobody.
-        clusters: for a task about all clusters of hosts.toml, the fleet of each.
-        named: did ``-H`` name the targets?
-        remainder: what followed ``--`` on the command line.
-        passphrase: knows or asks for the passphrase of a private key.
-        record: folder to keep what the nodes said in, or None.
-        replay: folder of a recording to read instead of the nodes, or None.
-        offline: what a black box or a backup holds, where *replay* is one of these.
-        waits: who is waited for right now.
+        cluster: the cluster's name in hosts.toml. Empty on a node that reads only itself.
+        targets: the nodes named with ``-H``, or else all nodes of the cluster.
+        entries: all nodes of the cluster.
+        nodes: a Node for each entry, in the same order. A node connects only when it runs its first command.
+        here: the name of the local node if only that node is used (``inv`` on a node), else empty.
+        stands_on: the name of the local node if it reaches the other nodes with the system's ``ssh``, else empty.
+        inventory: from hosts.toml, or from a node's own cluster configuration. None if no other node is contacted.
+        clusters: the fleet of each cluster, for a task that covers all clusters in hosts.toml.
+        named: whether the targets were named with ``-H``.
+        remainder: the text after ``--`` on the command line.
+        passphrase: returns the passphrase of a private key, and prompts for it if necessary.
+        record: the directory in which to save a recording, or None.
+        replay: the directory of a recording to read instead of the nodes, or None.
+        offline: the facts in a black box or a backup, if *replay* refers to one of these.
+        waits: tracks which nodes are being waited for.
     """
 
     environment: Environment
@@ -67,25 +67,25 @@ class Fleet:
 
     @property
     def nodes_named(self) -> tuple[str, ...]:
-        """The nodes that -H names; none where it means the whole cluster."""
-        whole = not self.named or set(self.targets) == set(self.entries)
-        return () if whole else tuple(entry.name for entry in self.targets)
+        """The names of the nodes given with ``-H``. Empty if the targets are the whole cluster."""
+        is_whole_cluster = not self.named or set(self.targets) == set(self.entries)
+        return () if is_whole_cluster else tuple(entry.name for entry in self.targets)
 
     def target_nodes(self) -> tuple[Node, ...]:
-        """Return the ways to the targets, in the order they were named."""
+        """Return the Node of each target, in the order in which the targets were named."""
         by_name = {node.name: node for node in self.nodes}
         return tuple(by_name[entry.name] for entry in self.targets)
 
     def connect_again(self, entry: NodeEntry) -> Node:
-        """Return a second, new way to a node: to prove that a login works now. The caller closes it."""
+        """Return a Node with a new, separate connection, to verify that a login works now. The caller closes it."""
         if self._open is None:
             raise ValueError("cannot open a second connection to the local node")
         return self._open((entry,))[0]
 
     def fan_out(self, work: Callable[[Node], T], *, nodes: Sequence[Node], seconds: float) -> tuple[Outcome[T], ...]:
-        """Run *work* on *nodes* side by side; see :func:`pvefleet.fleet.fanout.fan_out`.
+        """Run *work* on *nodes* in parallel; see :func:`pvefleet.fleet.fanout.fan_out`.
 
-        *seconds* is the limit of the work itself; reaching the node comes on top.
+        *seconds* is the timeout of the work itself. The connection timeout is added to it.
         """
         from pvefleet.fleet.fanout import fan_out
 
@@ -94,31 +94,31 @@ class Fleet:
             return fan_out(nodes, work, limit=self.policy.parallel, seconds=limit, heard=heard)
 
     def facts(self, *sections: Section) -> ClusterFacts:
-        """Read every node of the cluster, one script and one round trip each: BASE, and the *sections* named."""
+        """Collect BASE and *sections* from every node of the cluster, with one script and one round trip per node."""
         from pvefleet.facts import cluster, recording
 
         if self.offline is not None:
             return cluster.assemble(replace(self.offline, sections=frozenset({Section.BASE, *sections})))
         if self.replay is not None:
             return cluster.assemble(recording.load(self.replay, frozenset(sections)))
-        look, facts = self.look(*sections)
+        raw, facts = self.look(*sections)
         if self.record is not None:
             named = [entry.name for entry in self.targets] if self.named else []
-            recording.save(look, self.record, named=named, rpo_seconds=self.policy.rpo_seconds)
+            recording.save(raw, self.record, named=named, rpo_seconds=self.policy.rpo_seconds)
         return facts
 
     def look(self, *sections: Section) -> tuple[RawFacts, ClusterFacts]:
-        """Return what the nodes say now, undigested and as facts."""
+        """Poll the nodes. Return their raw output and the facts parsed from it."""
         from pvefleet.facts import cluster, second_look
 
-        asked, cap = cluster.question(*sections), self.policy.slow_node_seconds
+        facts_script, slow_node_seconds = cluster.question(*sections), self.policy.slow_node_seconds
 
         def on_all(work: Callable[[Node], cluster.NodeReading]) -> Sequence[Outcome[cluster.NodeReading]]:
-            return self.fan_out(work, nodes=self.nodes, seconds=asked.max_seconds(cap))
+            return self.fan_out(work, nodes=self.nodes, seconds=facts_script.max_seconds(slow_node_seconds))
 
-        look = cluster.look_at(
+        raw = cluster.look_at(
             self.entries,
-            asked,
+            facts_script,
             on_all,
             cluster=self.cluster,
             taken_at=self.environment.timestamp(),
@@ -126,33 +126,33 @@ class Fleet:
             clock=self.environment.clock,
             clock_limit=self.policy.clock_skew_seconds,
             here=self.here,
-            slow_node_seconds=cap,
+            slow_node_seconds=slow_node_seconds,
             on_busy=self.waits.note_busy,
         )
-        facts = cluster.assemble(look)
+        facts = cluster.assemble(raw)
 
         def ask(names: Sequence[str], question: cluster.FactsScript) -> second_look.Readings:
             return self.read_nodes(question, [node for node in self.nodes if node.name in names])
 
-        whole = second_look.complete(look, facts, lambda name, question: ask([name], question)[0])
-        whole = second_look.with_black_boxes(whole, facts, ask)
-        return whole, facts if whole is look else cluster.assemble(whole)
+        completed = second_look.complete(raw, facts, lambda name, question: ask([name], question)[0])
+        completed = second_look.with_black_boxes(completed, facts, ask)
+        return completed, facts if completed is raw else cluster.assemble(completed)
 
     def read_nodes(self, question: FactsScript, nodes: Sequence[Node]) -> tuple[Outcome[NodeReading], ...]:
         """Run a facts script on *nodes* in parallel, with timeouts that follow each node's load."""
         from pvefleet.facts.cluster import read_node
 
-        cap = self.policy.slow_node_seconds
+        slow_node_seconds = self.policy.slow_node_seconds
         read = partial(
             read_node,
             asked=question,
             nonce=self.environment.nonce(),
             clock=self.environment.clock,
-            slow_node_seconds=cap,
+            slow_node_seconds=slow_node_seconds,
             on_busy=self.waits.note_busy,
         )
-        return self.fan_out(read, nodes=nodes, seconds=question.max_seconds(cap))
+        return self.fan_out(read, nodes=nodes, seconds=question.max_seconds(slow_node_seconds))
 
     def close(self) -> None:
         """Close every connection."""
-        close_all(node for one in (self, *self.clusters) for node in one.nodes)
+        close_all(node for fleet in (self, *self.clusters) for node in fleet.nodes)

@@ -1,4 +1,4 @@
-"""A hosts.toml that is about to be written: as it is now, and as it will be. It is replaced at once, or not at all."""
+"""Read hosts.toml for editing, compute its new content, and replace it atomically."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ from pvefleet.fleet.inventory import built, load
 from pvefleet.fleet.toml_file import read_toml, toml_text
 
 _MARK = b"\xef\xbb\xbf"
-"""What editors on Windows put in front."""
+"""The byte order mark, which editors on Windows write at the start of a file."""
 
 
 @dataclass(frozen=True, slots=True)
 class HostsFile:
-    """One hosts.toml, or the place where there is none yet.
+    """A hosts.toml file, which may not exist yet.
 
     Attributes:
-        data: what is in it; None where it does not exist.
-        text: the same with plain line ends.
-        inventory: what it says; without a cluster where it says nothing yet.
+        data: the file's content, or None if it does not exist.
+        text: the content as text with LF line endings.
+        inventory: the parsed content. It has no clusters if the file does not define any yet.
     """
 
     path: Path
@@ -37,21 +37,21 @@ class HostsFile:
     inventory: Inventory
 
     def require_writable(self) -> None:
-        """Refuse, before anybody is asked anything, where it or the file of the host keys is not ours to write."""
+        """Raise UsageError unless hosts.toml and known_hosts can be written. Call this before any prompt."""
         known_hosts = self.inventory.known_hosts
-        places = [next(one for one in self.path.resolve().parents if one.exists())]
-        places.append(next(one for one in (known_hosts, *known_hosts.parents) if one.exists()))
-        for place, file in zip(places, (self.path, known_hosts), strict=True):
-            if not os.access(place, os.W_OK):
+        directories = [next(parent for parent in self.path.resolve().parents if parent.exists())]
+        directories.append(next(path for path in (known_hosts, *known_hosts.parents) if path.exists()))
+        for existing, file in zip(directories, (self.path, known_hosts), strict=True):
+            if not os.access(existing, os.W_OK):
                 raise UsageError(
                     f"cannot write {file}: permission denied", hint="use a writable file: PVEFLEET_HOSTS=~/hosts.toml"
                 )
 
     def changed(self, changes: Sequence[Change]) -> tuple[str, Inventory]:
-        """Return its text with these changes, and what that says.
+        """Return the text with *changes* applied, and the inventory that it defines.
 
         Raises:
-            Refused: it cannot be written so, or would be no hosts.toml.
+            Refused: the changes cannot be applied, or would make the file invalid.
         """
         try:
             text = edited(self.text, changes)
@@ -65,49 +65,49 @@ class HostsFile:
             ) from error
 
     def write(self, text: str) -> None:
-        """Put *text* in its place, with its own line ends; a link stays one.
+        """Replace the file's content with *text*. The line endings, and a symbolic link to the file, are preserved.
 
         Raises:
-            UsageError: it cannot be written.
-            Refused: somebody has changed it meanwhile.
+            UsageError: the file cannot be written.
+            Refused: the file has been modified since it was read.
         """
         file = self.path.resolve()
-        new = file.with_name(f".{file.name}.{os.getpid()}")
+        temporary = file.with_name(f".{file.name}.{os.getpid()}")
         try:
             if (file.read_bytes() if file.exists() else None) != self.data:
                 message = f"{self.path} was modified by another process and has not been overwritten"
                 raise Refused(message, hint="run the command again")
             file.parent.mkdir(parents=True, exist_ok=True)
-            with new.open("wb") as stream:
+            with temporary.open("wb") as stream:
                 stream.write(self._encoded(text))
                 stream.flush()
                 os.fsync(stream.fileno())
             if self.data is not None:
-                new.chmod(file.stat().st_mode & 0o7777)
+                temporary.chmod(file.stat().st_mode & 0o7777)
                 with suppress(PermissionError):
-                    os.chown(new, file.stat().st_uid, file.stat().st_gid)
-            new.replace(file)
+                    os.chown(temporary, file.stat().st_uid, file.stat().st_gid)
+            temporary.replace(file)
         except OSError as error:
             raise UsageError(f"cannot write {self.path}: {error.strerror}") from error
         finally:
             with suppress(OSError):
-                new.unlink(missing_ok=True)
+                temporary.unlink(missing_ok=True)
 
     def _encoded(self, text: str) -> bytes:
         data = self.data or b""
-        ends = re.search(rb"\r\n?|\n", data)
-        mark = _MARK if data.startswith(_MARK) else b""
-        return mark + text.encode().replace(b"\n", ends[0] if ends else b"\n")
+        line_ending = re.search(rb"\r\n?|\n", data)
+        bom = _MARK if data.startswith(_MARK) else b""
+        return bom + text.encode().replace(b"\n", line_ending[0] if line_ending else b"\n")
 
 
 def read_hosts_file(path: Path) -> HostsFile:
-    """Return the hosts.toml at *path*, which may not exist yet, or say nothing.
+    """Read the hosts.toml at *path*, which may be missing or empty.
 
     Raises:
-        InventoryError, UsageError: it is no hosts.toml.
+        InventoryError, UsageError: the file is not a valid hosts.toml.
     """
-    nothing = Inventory(path, (), (), (), path.parent / "known_hosts")
+    empty = Inventory(path, (), (), (), path.parent / "known_hosts")
     if not path.exists():
-        return HostsFile(path, None, "", nothing)
-    said = read_toml(path)
-    return HostsFile(path, path.read_bytes(), toml_text(path), load(path) if "clusters" in said else nothing)
+        return HostsFile(path, None, "", empty)
+    document = read_toml(path)
+    return HostsFile(path, path.read_bytes(), toml_text(path), load(path) if "clusters" in document else empty)

@@ -1,6 +1,6 @@
-"""What is wrong in hosts.toml, or a file like it, with the line it stands in and that line as it should be.
+"""Explain an error in hosts.toml or a similar file, with its line number and a corrected line.
 
-A line is only shown where the file is read with it in place: what was meant is guessed, and then tried.
+A correction is guessed and then tested: it is suggested only if validation accepts the corrected line.
 """
 
 from __future__ import annotations
@@ -18,71 +18,81 @@ from pvefleet.fleet.toml_file import toml_text
 from pvefleet.fleet.toml_lines import MOST, Keys, Statement, at, key_text, statements, value_text
 
 _PASSWORD = re.compile(r"""pass\w* = ["'](?!prompt")""", re.IGNORECASE)
-"""One that stands there although none should: it is not repeated."""
+"""Matches a plain-text password, which must not be in the file and is never repeated in a message."""
 _EXAMPLE = 'add a line for each node, such as: {}.address = "10.0.1.11"'
 
 
 Build = Callable[[dict[str, Any]], object]
-"""What reads the tables of a file, and raises SchemaError for the first that is not right."""
+"""Validates the tables of a file, and raises SchemaError for the first invalid value."""
 
 
 def explained(path: Path, problem: SchemaError, build: Build) -> tuple[str, str]:
-    """Return what a *problem* of the file is, and what to do about it."""
+    """Return the error message and the hint for a *problem* in the file at *path*."""
     text = toml_text(path)
     lines = tuple(statements(text)) if len(text) < MOST else ()
-    numbers = sorted({one.first for keys in (problem.keys, problem.other) if keys and (one := _place(lines, keys))})
-    places = [str(path)]
+    numbers = sorted(
+        {statement.first for keys in (problem.keys, problem.other) if keys and (statement := _place(lines, keys))}
+    )
+    location = [str(path)]
     if numbers:
-        places.append(f"line{'s' if len(numbers) > 1 else ''} {' and '.join(map(str, numbers))}")
+        location.append(f"line{'s' if len(numbers) > 1 else ''} {' and '.join(map(str, numbers))}")
     if problem.keys:
-        places.append(key_text(problem.keys))
+        location.append(key_text(problem.keys))
     hint = problem.hint
-    if not problem.other and len(text) < MOST and (right := _right(text, lines, problem, build)):
+    if not problem.other and len(text) < MOST and (correction := _right(text, lines, problem, build)):
         if problem.known:
             # The corrected line makes the list of valid keys unnecessary.
             hint = similar(problem.keys[-1], problem.known)
-        hint = f"{hint}{' ' if hint.endswith('?') else '; '}{right}" if hint else right
-    return f"{': '.join(places)}: {problem.reason}", hint
+        hint = f"{hint}{' ' if hint.endswith('?') else '; '}{correction}" if hint else correction
+    return f"{': '.join(location)}: {problem.reason}", hint
 
 
 def _place(lines: Sequence[Statement], keys: Keys) -> Statement | None:
-    """Return the statement that says what stands at *keys*, or else where it would belong."""
-    around = [one for one in lines if one.value is not None and keys[: len(one.path)] == one.path]
-    below = [one for one in lines if one.path[: len(keys)] == keys]
-    if around or below:
-        return (around or below)[0]
+    """Return the statement that defines *keys*, or else the statement under which they would belong."""
+    enclosing = [
+        statement
+        for statement in lines
+        if statement.value is not None and keys[: len(statement.path)] == statement.path
+    ]
+    nested = [statement for statement in lines if statement.path[: len(keys)] == keys]
+    if enclosing or nested:
+        return (enclosing or nested)[0]
     return _place(lines, keys[:-1]) if len(keys) > 1 else None
 
 
 def _right(text: str, lines: Sequence[Statement], problem: SchemaError, build: Build) -> str:
-    """Return the line to write, the first that is accepted; nothing where none is."""
+    """Return a hint with the first correction that validation accepts, or an empty string if there is none."""
     document = tomllib.loads(text)
     keys, value = problem.keys, at(document, problem.keys)
     if value is None:
         return _to_add(lines, document, keys)
-    for meant in meanings(document, problem, value):
-        changed = _changed(document, keys, meant)
+    for guess in meanings(document, problem, value):
+        changed = _changed(document, keys, guess)
         if changed is None:
             continue
-        written = tuple(_rewritten(lines, keys, meant.keys, changed))
-        if any(_PASSWORD.search(right) for _, right in written):
+        written = tuple(_rewritten(lines, keys, guess.keys, changed))
+        if any(_PASSWORD.search(new_line) for _, new_line in written):
             continue
-        if written and _accepted(text, written, meant.keys, build):
-            (first, right), *more = written
-            also = f" (make the same change in line {', '.join(str(one.first) for one, _ in more)})" if more else ""
-            return f"change line {first.first} to: {right}{also}"
+        if written and _accepted(text, written, guess.keys, build):
+            (first, new_line), *others = written
+            also = (
+                f" (make the same change in line {', '.join(str(statement.first) for statement, _ in others)})"
+                if others
+                else ""
+            )
+            return f"change line {first.first} to: {new_line}{also}"
     return ""
 
 
 def _changed(document: dict[str, Any], keys: Keys, meant: Meant) -> dict[str, Any] | None:
-    """Return the document with what is *meant* in the place of what stands at *keys*; None where that is taken."""
-    made = deepcopy(document)
-    *above, last = keys
-    parent = at(made, tuple(above))
+    """Return a copy of *document* with the value at *keys* replaced by *meant*, or None if its key is in use."""
+    result = deepcopy(document)
+    *parent_keys, last = keys
+    parent = at(result, tuple(parent_keys))
     if isinstance(parent, list):
         parent[int(last)] = meant.value
-        return made
-    table = made
+        return result
+    table = result
     if meant.keys != keys:
         del parent[last]
         for key in meant.keys[:-1]:
@@ -94,55 +104,55 @@ def _changed(document: dict[str, Any], keys: Keys, meant: Meant) -> dict[str, An
     else:
         table = parent
     table[meant.keys[-1]] = meant.value
-    return made
+    return result
 
 
 def _rewritten(
     lines: Sequence[Statement], old: Keys, new: Keys, document: dict[str, Any]
 ) -> Iterator[tuple[Statement, str]]:
-    """Yield the statements that have *old* among their own keys, or within their values, with what they should say."""
-    for one in lines:
-        if one.table[: len(old)] == old:
+    """Yield each statement that has the keys *old* in its key or inside its value, with its corrected text."""
+    for statement in lines:
+        if statement.table[: len(old)] == old:
             continue
-        if one.path[: len(old)] == old:
-            path = (*new, *one.path[len(old) :])
-        elif one.value is not None and old[: len(one.path)] == one.path:
-            path = one.path
+        if statement.path[: len(old)] == old:
+            path = (*new, *statement.path[len(old) :])
+        elif statement.value is not None and old[: len(statement.path)] == statement.path:
+            path = statement.path
         else:
             continue
-        if one.value is None:
-            yield one, f"[{key_text(path)}]"
-        elif path[: len(one.table)] == one.table:
-            yield one, f"{key_text(path[len(one.table) :])} = {value_text(at(document, path))}"
+        if statement.value is None:
+            yield statement, f"[{key_text(path)}]"
+        elif path[: len(statement.table)] == statement.table:
+            yield statement, f"{key_text(path[len(statement.table) :])} = {value_text(at(document, path))}"
 
 
 def _accepted(text: str, written: Sequence[tuple[Statement, str]], keys: Keys, build: Build) -> bool:
-    """Is nothing wrong any more with these statements, and with what stands at *keys*?"""
+    """Check that validation finds no error in the *written* statements or in the value at *keys*."""
     lines = text.split("\n")
-    for one, right in written:
-        lines[one.first - 1 : one.last] = [right, *[""] * (one.last - one.first)]
-    tried = "\n".join(lines)
+    for statement, new_line in written:
+        lines[statement.first - 1 : statement.last] = [new_line, *[""] * (statement.last - statement.first)]
+    corrected = "\n".join(lines)
     try:
-        build(tomllib.loads(tried))
-    except SchemaError as again:
-        place = _place(tuple(statements(tried)), again.keys)
-        same = place is not None and place.first in [one.first for one, _ in written]
-        moved_wrongly = keys == again.keys or (keys == again.keys[:-1] and again.known)
-        return not same and not moved_wrongly
+        build(tomllib.loads(corrected))
+    except SchemaError as error:
+        location = _place(tuple(statements(corrected)), error.keys)
+        in_changed_line = location is not None and location.first in [statement.first for statement, _ in written]
+        moved_wrongly = keys == error.keys or (keys == error.keys[:-1] and error.known)
+        return not in_changed_line and not moved_wrongly
     except ValueError:
         return False
     return True
 
 
 def _to_add(lines: Sequence[Statement], document: dict[str, Any], keys: Keys) -> str:
-    """Return the line that is missing."""
+    """Return a hint with the line that is missing."""
     if keys == ("clusters",):
         return _EXAMPLE.format("clusters.NAME.nodes.pve01")
     if keys[-1] == "nodes":
         return _EXAMPLE.format(key_text((*keys, "pve01")))
-    table, place = at(document, keys[:-1]), _place(lines, keys)
-    if keys[-1] != "address" or place is None or place.value is not None or place.path != keys[:-1]:
+    table, statement = at(document, keys[:-1]), _place(lines, keys)
+    if keys[-1] != "address" or statement is None or statement.value is not None or statement.path != keys[:-1]:
         return ""
     links = table.get("links")
     address = links[0] if isinstance(links, list) and links and isinstance(links[0], str) else keys[-2]
-    return f"add the node's IP address or host name below line {place.last}: address = {value_text(address)}"
+    return f"add the node's IP address or host name below line {statement.last}: address = {value_text(address)}"

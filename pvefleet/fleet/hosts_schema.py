@@ -1,6 +1,6 @@
-"""The shape of hosts.toml as written, and its strict decoding: no unknown key, no value turned into another type.
+"""The schema of hosts.toml and its strict decoding: unknown keys are rejected, and types are not converted.
 
-What the values mean together (names that clash, groups of unknown nodes) is :mod:`pvefleet.fleet.inventory`'s business.
+:mod:`pvefleet.fleet.inventory` checks the relations between values, such as duplicate names and unknown group members.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from pvefleet.fleet.addresses import check_host, parse_endpoint
 
 T = TypeVar("T")
 Keys = tuple[str, ...]
-"""The keys that lead to a value."""
+"""The path of keys to a value."""
 
 _TOP_LINK = 7
-"""corosync knows links 0 to 7."""
+"""corosync supports links 0 to 7."""
 _MOST = {"connect_seconds": MOST_SECONDS, "command_seconds": MOST_SECONDS, "poll_seconds": 5, "slow_node_seconds": 600}
-"""The policy's numbers that have a limit of their own."""
+"""The policy values that have their own maximum."""
 _NEVER = 1_000_000_000
-"""Some 30 years: an age that means never."""
+"""The maximum of all other policy values: about 30 years in seconds, which in effect means never."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ class BmcTable:
 
 @dataclass(frozen=True, slots=True)
 class NodeTable:
-    """``[clusters.C.nodes.N]``; None is inherited from the cluster."""
+    """``[clusters.C.nodes.N]``. A value of None is inherited from the cluster."""
 
     address: str
     alternatives: tuple[str, ...] = ()
@@ -91,9 +91,9 @@ class HostsTable:
 
 
 class SchemaError(ValueError):
-    """One value of hosts.toml does not fit.
+    """A value in hosts.toml is invalid.
 
-    *other* are the keys of what it clashes with, *known* those that may stand there where it has an unknown one.
+    *other* is the key path of a conflicting value. For an unknown key, *known* lists the keys that are valid there.
     """
 
     def __init__(self, keys: Keys, reason: str, hint: str = "", *, other: Keys = (), known: Iterable[str] = ()) -> None:
@@ -106,18 +106,18 @@ class SchemaError(ValueError):
 
 
 def decode(document: dict[str, Any]) -> HostsTable:
-    """Turn a parsed TOML document into records; the first value that does not fit is a SchemaError."""
+    """Convert a parsed hosts.toml into records. Raise SchemaError for the first invalid value."""
     return decode_as(HostsTable, document)
 
 
 def decode_as(kind: type[T], document: dict[str, Any]) -> T:
-    """Do the same for another kind of file: the annotations of *kind* say what belongs there."""
+    """Convert a parsed TOML document into the dataclass *kind*, whose annotations define the schema."""
     table: T = _table(kind, document, ())
     return table
 
 
 def checked(keys: Keys, check: Callable[..., T], *args: object) -> T:
-    """Return what *check* makes of its arguments; its ValueError becomes that of the value at *keys*."""
+    """Return ``check(*args)``. Convert its ValueError into a SchemaError for the value at *keys*."""
     try:
         return check(*args)
     except ValueError as error:
@@ -126,7 +126,7 @@ def checked(keys: Keys, check: Callable[..., T], *args: object) -> T:
 
 
 def similar(name: str, candidates: Iterable[str]) -> str:
-    """Return ``did you mean NAME?`` for the closest of *candidates*, or an empty string where none is close."""
+    """Return ``did you mean NAME?`` for the closest of *candidates*, or an empty string if none is close."""
     close = difflib.get_close_matches(name, list(candidates), n=1, cutoff=0.6)
     return f"did you mean {close[0]}?" if close else ""
 
@@ -146,16 +146,16 @@ def _wrong_type(value: object, wanted: str, keys: Keys) -> SchemaError:
 
 
 def _table(kind: type[Any], value: object, keys: Keys, **stated: object) -> Any:
-    """Return a record made of a table: its fields' annotations say what belongs there. Those *stated* are no keys."""
+    """Convert a table into the dataclass *kind*. Fields in *stated* are set by the caller and are not valid keys."""
     if not isinstance(value, dict):
         raise _wrong_type(value, "a table", keys)
-    known = {one.name: one for one in fields(kind) if one.name not in stated}
+    known = {record_field.name: record_field for record_field in fields(kind) if record_field.name not in stated}
     _refuse_unknown(value, known, keys)
     filled = dict(stated)
-    for name, one in known.items():
+    for name, record_field in known.items():
         if name in value:
-            filled[name] = _READERS[str(one.type).removesuffix(" | None")](value[name], (*keys, name))
-        elif one.default is MISSING and one.default_factory is MISSING:
+            filled[name] = _READERS[str(record_field.type).removesuffix(" | None")](value[name], (*keys, name))
+        elif record_field.default is MISSING and record_field.default_factory is MISSING:
             raise SchemaError((*keys, name), "required key is missing")
     return kind(**filled)
 
@@ -191,7 +191,7 @@ def _texts(value: object, keys: Keys) -> tuple[str, ...]:
 
 
 def _links(value: object, keys: Keys) -> tuple[tuple[int, str], ...]:
-    """Return link numbers and addresses, of a list from link 0 on or of a table by number."""
+    """Return link numbers and addresses, from a list that starts at link 0 or from a table keyed by link number."""
     if isinstance(value, list):
         value = {str(number): address for number, address in enumerate(value)}
     if not isinstance(value, dict):
@@ -213,7 +213,7 @@ def _password(value: object, keys: Keys) -> PasswordSource:
     if value == "prompt":
         return PasswordSource()
     if not isinstance(value, dict) or len(value) != 1:
-        # Not a word of what stands there: it may well be the password.
+        # Never quote the value: it may be the password.
         raise SchemaError(
             keys, 'must be "prompt" or a table with one of env, file or command; plain-text passwords are not allowed'
         )
@@ -236,8 +236,8 @@ def _policy(value: object, keys: Keys) -> Policy:
     for name, number in _numbers(policy):
         if not 0 < number < math.inf:
             raise SchemaError((*keys, name), "must be greater than 0")
-        if number > (most := _MOST.get(name, _NEVER)):
-            raise SchemaError((*keys, name), f"must be at most {most}")
+        if number > (maximum := _MOST.get(name, _NEVER)):
+            raise SchemaError((*keys, name), f"must be at most {maximum}")
     return policy
 
 
@@ -263,9 +263,9 @@ def _snapshots(value: object, keys: Keys) -> tuple[SnapshotPolicy, ...]:
 
 
 def _numbers(policy: Policy | SnapshotPolicy) -> Iterator[tuple[str, float]]:
-    for one in fields(policy):
-        if type(value := getattr(policy, one.name)) in (int, float):
-            yield one.name, value
+    for policy_field in fields(policy):
+        if type(value := getattr(policy, policy_field.name)) in (int, float):
+            yield policy_field.name, value
 
 
 _READERS: dict[str, Callable[[Any, Keys], Any]] = {
@@ -285,4 +285,4 @@ _READERS: dict[str, Callable[[Any, Keys], Any]] = {
     "BmcTable": partial(_table, BmcTable),
     "PasswordSource": _password,
 }
-"""What reads a value, by the annotation of its field."""
+"""Maps a field's annotation to the function that decodes its value."""

@@ -1,4 +1,4 @@
-"""Reading hosts.toml, and picking nodes out of it by the names an operator types after ``-H``."""
+"""Load hosts.toml, and select nodes from it by the names given with ``-H``."""
 
 from __future__ import annotations
 
@@ -45,11 +45,11 @@ _PVE_NAME = "pve_name is the output of uname -n on the node, up to the first dot
 
 
 def load(path: Path) -> Inventory:
-    """Read and validate a hosts.toml. Relative paths in it are relative to its folder.
+    """Read and validate a hosts.toml. Relative paths in it are relative to its directory.
 
     Raises:
-        InventoryError: it cannot be read, is not TOML, or has a key or value that is not allowed: the first of them,
-            with file, key and reason.
+        InventoryError: the file cannot be read, is not valid TOML, or has an invalid key or value. The message gives
+            the file, key and reason of the first error.
     """
     path = path.absolute()
     document = _parse(path)
@@ -63,20 +63,20 @@ def load(path: Path) -> Inventory:
 
 
 def built(path: Path, document: dict[str, Any]) -> Inventory:
-    """Return what the tables of a hosts.toml at *path* say; SchemaError for the first thing that is not right."""
+    """Return the inventory that *document*, read from *path*, defines. Raise SchemaError for the first error."""
     return _Builder(path, decode(document)).build()
 
 
 def select(inventory: Inventory, names: Sequence[str], *, guess: bool = True) -> tuple[NodeEntry, ...]:
-    """Return the nodes that *names* mean, in the order asked for, each once.
+    """Return the nodes that *names* refer to, in the order given and without duplicates.
 
     Args:
-        names: node names, as :func:`~pvefleet.core.inventory.meant` takes them, and ``@group``; blanks around them
-            and empty ones are dropped.
-        guess: may another node that is called nearly so be suggested? Never for a command that could end it.
+        names: node names as accepted by :func:`~pvefleet.core.inventory.meant`, and ``@group``. Surrounding whitespace
+            and empty names are ignored.
+        guess: suggest a similar name for an unknown name. This must be False for a command that could take a node down.
 
     Raises:
-        UsageError: a name is unknown, or several nodes', or names were given and none is left.
+        UsageError: a name is unknown or ambiguous, or all the given names are empty.
     """
     nodes = {node.name: node for node in inventory.nodes}
     groups = dict(inventory.groups)
@@ -90,8 +90,8 @@ def select(inventory: Inventory, names: Sequence[str], *, guess: bool = True) ->
         elif name:
             found = meant(name, inventory.nodes)
             if len(found) > 1:
-                which = " or ".join(node.name for node in found)
-                raise UsageError(f"{name} matches {len(found)} nodes in {inventory.path}", hint=f"specify {which}")
+                choices = " or ".join(node.name for node in found)
+                raise UsageError(f"{name} matches {len(found)} nodes in {inventory.path}", hint=f"specify {choices}")
             if not found:
                 hint = _unknown_node(name, nodes, groups, guess=guess)
                 raise UsageError(f"node {name!r} is not defined in {inventory.path}", hint=hint)
@@ -128,7 +128,7 @@ def _parse(path: Path) -> dict[str, Any]:
 
 
 class _Builder:
-    """Turns the decoded tables into records and checks what they mean together."""
+    """Converts the decoded tables into inventory records and checks the relations between them."""
 
     def __init__(self, path: Path, table: HostsTable) -> None:
         self._path = path
@@ -147,10 +147,10 @@ class _Builder:
             other = ("clusters", defaults[0], "default")
             hint = "set default = true for only one cluster"
             raise SchemaError(("clusters", defaults[1], "default"), reason, hint, other=other)
-        named = [(cluster.name, tuple(node.name for node in cluster.nodes)) for cluster in clusters]
+        cluster_groups = [(cluster.name, tuple(node.name for node in cluster.nodes)) for cluster in clusters]
         groups = [(name, self._group(name, members)) for name, members in self._table.groups.items()]
         known_hosts = self._file(("known_hosts",), self._table.known_hosts or "known_hosts")
-        return Inventory(self._path, clusters, (*named, *groups), gateways, known_hosts)
+        return Inventory(self._path, clusters, (*cluster_groups, *groups), gateways, known_hosts)
 
     def _gateway(self, name: str) -> GatewayEntry:
         table, keys = self._table.gateways[name], ("gateways", name)
@@ -174,10 +174,10 @@ class _Builder:
             other = by_pve_name.setdefault(node.pve_name, node.name)
             if other != node.name:
                 reason = f"{other} has the same Proxmox VE node name: {node.pve_name}"
-                same = (*keys, "nodes", other)
-                raise SchemaError((*keys, "nodes", node.name, "pve_name"), reason, _PVE_NAME, other=same)
-        called = names_in_cluster([node.pve_name for node in nodes])
-        nodes = tuple(replace(node, pve_name=own) for node, own in zip(nodes, called, strict=True))
+                other_keys = (*keys, "nodes", other)
+                raise SchemaError((*keys, "nodes", node.name, "pve_name"), reason, _PVE_NAME, other=other_keys)
+        pve_names = names_in_cluster([node.pve_name for node in nodes])
+        nodes = tuple(replace(node, pve_name=pve_name) for node, pve_name in zip(nodes, pve_names, strict=True))
         return ClusterEntry(name, table.default, nodes, replace(table.policy, snapshots=table.snapshots))
 
     def _node(self, cluster: str, shared: ClusterTable, alias: str, table: NodeTable) -> NodeEntry:
@@ -185,8 +185,10 @@ class _Builder:
         _check_name(keys, alias, "node")
         if self._owners.setdefault(alias, cluster) != cluster:
             reason = f"cluster {self._owners[alias]} already has a node with this name"
-            same = ("clusters", self._owners[alias], "nodes", alias)
-            raise SchemaError(keys, reason, "choose another key and set pve_name to the node's host name", other=same)
+            other_keys = ("clusters", self._owners[alias], "nodes", alias)
+            raise SchemaError(
+                keys, reason, "choose another key and set pve_name to the node's host name", other=other_keys
+            )
         if alias in self._table.gateways:
             hint = "rename the node or the gateway, because SSH host keys are stored by name"
             raise SchemaError(keys, "a gateway already has this name", hint, other=("gateways", alias))
@@ -199,9 +201,12 @@ class _Builder:
         for endpoint in endpoints:
             other = self._endpoints.setdefault((gateway, endpoint), alias)
             if other != alias:
-                same = ("clusters", self._owners[other], "nodes", other)
+                other_keys = ("clusters", self._owners[other], "nodes", other)
                 raise SchemaError(
-                    keys, f"{endpoint} is already the address of {other}", "give each node its own address", other=same
+                    keys,
+                    f"{endpoint} is already the address of {other}",
+                    "give each node its own address",
+                    other=other_keys,
                 )
         pve_name = alias if table.pve_name is None else table.pve_name
         _check_name((*keys, "pve_name"), pve_name, "node")

@@ -1,4 +1,4 @@
-"""The machine we stand on as a Node: for the one node that still has a console. Nothing but the standard library."""
+"""The local host as a Node, for working on a node's console. It needs only the standard library."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pvefleet.fleet.debug_log import run_logged
 
 
 class LocalNode:
-    """Runs commands as processes of their own session, in the environment that a login over SSH has.
+    """Runs each command in its own session, with the environment of an SSH login.
 
     Args:
         environment: replaces the login environment, for tests and for programs that handle secrets.
@@ -28,11 +28,11 @@ class LocalNode:
         self._log_arguments = log_arguments or environment is None
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
-        """Run *argv* here; see :meth:`pvefleet.core.node.Node.run`.
+        """Run *argv* locally; see :meth:`pvefleet.core.node.Node.run`.
 
-        A program that does not exist or may not be executed is a result with exit 127 or 126, as a shell has it. What
-        does not end in time gets SIGTERM, its whole process group, and 2 s later SIGKILL. If it ended, but something it
-        started keeps its output open, that is TimedOut as well, and goes on, as it does over SSH.
+        As in a shell, a missing program gives exit status 127, and a program that is not executable gives 126. At the
+        timeout, the process group gets SIGTERM, and SIGKILL 2 s later. If the command has exited but one of its child
+        processes keeps the output open, TimedOut is raised as well and that process keeps running, as it does over SSH.
         """
         logged_argv = argv if self._log_arguments else argv[:1]
         return run_logged(self.name, logged_argv, lambda: self._run(argv, timeout, stdin))
@@ -57,16 +57,16 @@ class LocalNode:
             child.abandon()
 
     def close(self) -> None:
-        """Nothing is held open."""
+        """Do nothing, because there is no connection."""
 
     def _timed_out(self, argv: tuple[str, ...], timeout: float, child: Child) -> TimedOut:
-        what = f"{argv[0]} on {self.name}"
+        command = f"{argv[0]} on {self.name}"
         if child.exited:
-            message = f"{what} exited, but a child process kept its output open for {timeout:g} s"
+            message = f"{command} exited, but a child process kept its output open for {timeout:g} s"
             return TimedOut(self.name, message, seconds=timeout)
         if child.stop():
-            return TimedOut(self.name, f"{what} timed out after {timeout:g} s and was stopped", seconds=timeout)
-        message = f"{what} timed out after {timeout:g} s and cannot be killed"
+            return TimedOut(self.name, f"{command} timed out after {timeout:g} s and was stopped", seconds=timeout)
+        message = f"{command} timed out after {timeout:g} s and cannot be killed"
         hint = "the process is blocked on a disk or file system; if pmxcfs hangs, run: systemctl restart pve-cluster"
         return TimedOut(self.name, message, seconds=timeout, hint=hint)
 
@@ -75,6 +75,6 @@ def _login_environment() -> dict[str, str]:
     variables = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C.UTF-8"}
     try:
         user = pwd.getpwuid(os.getuid())
-    except KeyError:  # a number without a name, as in a container
+    except KeyError:  # a user ID without a name, as in a container
         return variables | {"HOME": "/"}
     return variables | {"HOME": user.pw_dir, "USER": user.pw_name, "LOGNAME": user.pw_name, "SHELL": user.pw_shell}

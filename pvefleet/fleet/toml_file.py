@@ -1,7 +1,7 @@
-"""The one reader for TOML files that an operator writes: hosts.toml, copies, waivers, the wizard's answers.
+"""The reader for all TOML files that an operator writes: hosts.toml, copies, waivers and wizard answers.
 
-What it gives is small enough for whatever comes after it: neither a size, nor a depth, nor a number has to be looked at
-again before it is shown or passed on.
+It limits the file size, the nesting depth and the size of numbers, so later code can print or pass on any value without
+checking these again.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from pvefleet.core.errors import UsageError
 _MOST_BYTES = 10_000_000
 _DEEPEST = 100
 _LARGEST = 2**63
-"""TOML's own whole numbers have 64 bits."""
+"""TOML integers have 64 bits."""
 _MOST_DIGITS = 1000
 _NUMBER = re.compile(rf"\d{{{_MOST_DIGITS}}}")
-"""One within a text, as in an age or a list of guests."""
+"""Matches an oversized number inside a string, such as an age or a list of guests."""
 
 
 def read_toml(path: Path) -> dict[str, Any]:
-    """Return the tables of a file.
+    """Parse the TOML file at *path*.
 
     Raises:
-        UsageError: it cannot be read, is no TOML, or is larger than anybody writes; names file, and line or key.
+        UsageError: the file is unreadable, invalid or exceeds a limit. The message names the file and the line or key.
     """
     text = toml_text(path)
     try:
@@ -36,8 +36,8 @@ def read_toml(path: Path) -> dict[str, Any]:
     except RecursionError as error:
         raise _too_deep(path) from error
     except ValueError as error:
-        # Python makes no number of thousands of digits, and tomllib does not say where it stands.
-        longest = max(re.finditer(r"\d[\d_]*", text), key=lambda one: len(one[0]))
+        # Python refuses to convert integers with thousands of digits, and tomllib does not report the position.
+        longest = max(re.finditer(r"\d[\d_]*", text), key=lambda match: len(match[0]))
         line = text[: longest.start()].count("\n") + 1
         key = text.split("\n")[line - 1].partition("=")[0].strip()
         raise UsageError(f"{path}: line {line}: {key}: number is too large ({len(longest[0])} digits)") from error
@@ -46,29 +46,29 @@ def read_toml(path: Path) -> dict[str, Any]:
 
 
 def _no_toml(path: Path, text: str, error: str) -> UsageError:
-    """Name the line that is none, as *error* or we say, and that line as it should be."""
+    """Return the error for invalid TOML, with the line number (found here or taken from *error*) and a correction."""
     from pvefleet.fleet import toml_lines
 
-    reason, _, place = error.rpartition(" (at ")
-    found = re.match(r"line (\d+)", place)
+    reason, _, position = error.rpartition(" (at ")
+    found = re.match(r"line (\d+)", position)
     small = len(text) < toml_lines.MOST
-    if small and (again := toml_lines.twice(text)):
-        first, second, name = again
+    if small and (duplicate := toml_lines.twice(text)):
+        first, second, name = duplicate
         message = f"{path}: lines {first} and {second}: {name} is defined twice"
         return UsageError(message, hint="remove or rename one of the definitions")
     line = (small and toml_lines.broken(text)) or (int(found[1]) if found else text.rstrip().count("\n") + 1)
-    there = text.split("\n")[line - 1]
-    hints = [_looks_alike(there)]
-    if right := toml_lines.meant(there):
-        hints.append(f"change line {line} to: {right}")
-    elif there.startswith("```"):
+    line_text = text.split("\n")[line - 1]
+    hints = [_looks_alike(line_text)]
+    if correction := toml_lines.meant(line_text):
+        hints.append(f"change line {line} to: {correction}")
+    elif line_text.startswith("```"):
         hints.append("remove this line: it is a Markdown code fence, not TOML")
     hint = "; ".join(filter(None, hints)) or "put strings in quotes and table names in [brackets]"
     return UsageError(f"{path}: line {line}: invalid TOML: {reason}", hint=hint)
 
 
 def toml_text(path: Path) -> str:
-    """Return the text of such a file, whatever its line ends are."""
+    """Return the text of a TOML file with its line endings converted to LF."""
     try:
         with path.expanduser().open("rb") as file:
             data = file.read(_MOST_BYTES + 1)
@@ -80,7 +80,7 @@ def toml_text(path: Path) -> str:
         message = f"{path}: file is larger than {_MOST_BYTES // 1_000_000} MB"
         raise UsageError(message, hint="check that this is the correct file")
     try:
-        # Editors on Windows put a mark in front of the first line.
+        # Editors on Windows write a byte order mark.
         return re.sub(r"\r\n?", "\n", data.decode("utf-8-sig"))
     except UnicodeDecodeError as error:
         line = data[: error.start].count(b"\n") + 1
@@ -88,15 +88,15 @@ def toml_text(path: Path) -> str:
 
 
 def _check(path: Path, tables: dict[str, Any]) -> None:
-    left: list[tuple[tuple[str, ...], Any]] = [((), tables)]
-    while left:
-        keys, value = left.pop()
+    pending: list[tuple[tuple[str, ...], Any]] = [((), tables)]
+    while pending:
+        keys, value = pending.pop()
         if len(keys) > _DEEPEST:
             raise _too_deep(path, keys[0])
         if isinstance(value, dict):
-            left += [((*keys, key), one) for key, one in value.items()]
+            pending += [((*keys, key), item) for key, item in value.items()]
         elif isinstance(value, list):
-            left += [((*keys, str(number)), one) for number, one in enumerate(value, 1)]
+            pending += [((*keys, str(number)), item) for number, item in enumerate(value, 1)]
         elif isinstance(value, int) and not -_LARGEST <= value < _LARGEST:
             raise UsageError(f"{path}: {'.'.join(keys)}: number does not fit in 64 bits")
         elif isinstance(value, str) and len(value) > _MOST_DIGITS and _NUMBER.search(value):
@@ -109,11 +109,11 @@ def _too_deep(path: Path, key: str = "") -> UsageError:
 
 
 def _looks_alike(line: str) -> str:
-    """Name a sign that only looks like a blank or a quote, as word processors and web pages have it."""
+    """Return a hint if *line* contains a typographic space or quote, as pasted from a word processor or web page."""
     import unicodedata
 
-    for sign in line:
-        if not sign.isascii() and unicodedata.category(sign) in ("Zs", "Cf", "Pi", "Pf", "Ps"):
-            name = unicodedata.name(sign, "special character").lower()
-            return f"the line contains a {name} (U+{ord(sign):04X}): retype it in plain ASCII"
+    for character in line:
+        if not character.isascii() and unicodedata.category(character) in ("Zs", "Cf", "Pi", "Pf", "Ps"):
+            name = unicodedata.name(character, "special character").lower()
+            return f"the line contains a {name} (U+{ord(character):04X}): retype it in plain ASCII"
     return ""

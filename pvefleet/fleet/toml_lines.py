@@ -1,4 +1,4 @@
-"""A TOML file line by line: where a value stands, and how a line is written that says it. Needed once one is wrong."""
+"""Locate statements in TOML text, format TOML lines, and suggest corrections for invalid lines."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from typing import Any
 Keys = tuple[str, ...]
 
 MOST = 100_000
-"""Signs in a file; a larger one would take seconds."""
+"""The maximum number of characters to analyze. A larger file would take seconds."""
 _BARE = re.compile(r"[A-Za-z0-9_-]+\Z")
 _ASSIGNED = re.compile(r"""(?:"[^"\n]*"|'[^'\n]*'|[^"'=\n])+(?==)""")
-"""What stands before the sign of a key and its value."""
+"""Matches the key before the equals sign of an assignment."""
 _UNFINISHED = "(at end of document)"
-"""So tomllib says that a list or a text goes on in the next line."""
+"""The text in a tomllib error which shows that a list or string continues on the next line."""
 _MEANT = re.compile(r"""([\w.-]+|"[^"]+")(?:\s*[=:]|\s)[\s=:]*([^\s=:].*)""")
 _STRAIGHT = {"Zs": " ", "Cf": ""}
 _WORDS = {"true": "true", "yes": "true", "on": "true", "false": "false", "no": "false", "off": "false"}
@@ -26,13 +26,13 @@ _WORDS = {"true": "true", "yes": "true", "on": "true", "false": "false", "no": "
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """A table's heading, or a key with its value.
+    """A table header or an assignment.
 
     Attributes:
-        first, last: its lines, from 1 on.
-        table: keys of the table that it stands in; of a heading none.
-        keys: its own.
-        value: None for a heading.
+        first, last: the first and last line, counted from 1.
+        table: the keys of the enclosing table. Empty for a header.
+        keys: the statement's own keys.
+        value: the assigned value, or None for a header.
     """
 
     first: int
@@ -43,35 +43,35 @@ class Statement:
 
     @property
     def path(self) -> Keys:
-        """All the keys that lead to it."""
+        """The full key path of the statement."""
         return (*self.table, *self.keys)
 
 
 def statements(text: str) -> Iterator[Statement]:
-    """Yield what stands in *text*, in order; ends with ValueError, and a line's number, before what is no TOML."""
+    """Yield the statements of *text* in order. At the first invalid statement, raise ValueError(line number)."""
     lines = text.split("\n")
     table: Keys = ()
-    several: Counter[Keys] = Counter()
+    array_lengths: Counter[Keys] = Counter()
     first = 0
     while first < len(lines):
         last = _end(lines, first)
-        said = "\n".join(lines[first:last])
-        found = tomllib.loads(said)
-        if said.lstrip().startswith("["):
-            table = tuple(_down(found))
-            if said.lstrip().startswith("[["):
-                several[table] += 1
-                table = (*table, str(several[table] - 1))
+        source = "\n".join(lines[first:last])
+        parsed = tomllib.loads(source)
+        if source.lstrip().startswith("["):
+            table = tuple(_down(parsed))
+            if source.lstrip().startswith("[["):
+                array_lengths[table] += 1
+                table = (*table, str(array_lengths[table] - 1))
             yield Statement(first + 1, last, (), table)
-        elif found:
-            assigned = _ASSIGNED.match(said)
+        elif parsed:
+            assigned = _ASSIGNED.match(source)
             keys = tuple(_down(tomllib.loads(f"{assigned[0]}=0"))) if assigned else ()
-            yield Statement(first + 1, last, table, keys, at(found, keys))
+            yield Statement(first + 1, last, table, keys, at(parsed, keys))
         first = last
 
 
 def _end(lines: Sequence[str], first: int) -> int:
-    """Return the line after the last one of the statement that begins in *first*."""
+    """Return the index after the last line of the statement that starts at index *first*."""
     for last in range(first + 1, len(lines) + 1):
         try:
             tomllib.loads("\n".join((*lines[first:last], "")))
@@ -93,7 +93,7 @@ def _down(table: Any) -> Iterator[str]:
 
 
 def broken(text: str) -> int:
-    """Return the number of the first line in which something begins that is no TOML by itself; 0 without any."""
+    """Return the line number of the first statement that is not valid TOML by itself, or 0 if there is none."""
     try:
         for _ in statements(text):
             pass
@@ -103,21 +103,21 @@ def broken(text: str) -> int:
 
 
 def twice(text: str) -> tuple[int, int, str] | None:
-    """Return the lines of the first two statements that say the same, and what that is."""
+    """Return the two line numbers and the name of the first key or table that is defined twice, or None."""
     seen: dict[Keys, Statement] = {}
     try:
-        for one in statements(text):
-            if one.path in seen:
-                name = key_text(one.keys)
-                return seen[one.path].first, one.first, name if one.table else f"[{name}]"
-            seen[one.path] = one
+        for statement in statements(text):
+            if statement.path in seen:
+                name = key_text(statement.keys)
+                return seen[statement.path].first, statement.first, name if statement.table else f"[{name}]"
+            seen[statement.path] = statement
     except ValueError:
         pass
     return None
 
 
 def at(value: Any, keys: Keys) -> Any:
-    """Return what stands at *keys* within *value*; None where nothing does."""
+    """Return the item at the path *keys* in *value*, or None if it does not exist."""
     for key in keys:
         if isinstance(value, list) and key.isdecimal() and int(key) < len(value):
             value = value[int(key)]
@@ -129,12 +129,12 @@ def at(value: Any, keys: Keys) -> Any:
 
 
 def key_text(keys: Keys) -> str:
-    """Return keys with dots between them, as TOML has them."""
+    """Format *keys* as a dotted TOML key."""
     return ".".join(key if _BARE.match(key) else value_text(key) for key in keys)
 
 
 def value_text(value: Any) -> str:
-    """Return a value on one line, as TOML has it."""
+    """Format *value* as TOML on one line."""
     match value:
         case str():
             plain = "\\" in value and "'" not in value and value.isprintable()
@@ -142,7 +142,7 @@ def value_text(value: Any) -> str:
         case bool():
             return str(value).lower()
         case Mapping():
-            inside = ", ".join(f"{key_text((key,))} = {value_text(one)}" for key, one in value.items())
+            inside = ", ".join(f"{key_text((key,))} = {value_text(item)}" for key, item in value.items())
             return f"{{ {inside} }}" if inside else "{}"
         case list() | tuple():
             return f"[{', '.join(map(value_text, value))}]"
@@ -150,32 +150,32 @@ def value_text(value: Any) -> str:
 
 
 def meant(line: str) -> str:
-    """Return a line that is no TOML as it should be, where that can be told; else nothing.
+    """Return a correction for an invalid TOML line, or an empty string if none can be guessed.
 
-    What may be a password is not repeated.
+    A line that may contain a password gets no correction, so that the password is not repeated.
     """
     plain = straight(line).strip()
     if "pass" in plain.lower():
         return ""
-    said = ""
+    corrected = ""
     if "=" not in plain and (plain.startswith("[") or plain.endswith("]")):
-        said = f"[{plain.strip('[]:;, ')}]"
+        corrected = f"[{plain.strip('[]:;, ')}]"
     elif parts := _MEANT.fullmatch(plain):
-        said = f"{parts[1]} = {_value_meant(parts[2])}"
-    return said if said and _is_toml(said) else ""
+        corrected = f"{parts[1]} = {_value_meant(parts[2])}"
+    return corrected if corrected and _is_toml(corrected) else ""
 
 
 def straight(line: str) -> str:
-    """Return a line with blanks and quotes in the place of signs that only look like them."""
+    """Replace typographic spaces and quotes in *line* with their ASCII equivalents."""
     import unicodedata
 
-    def sign(one: str) -> str:
-        kind = "" if one.isascii() else unicodedata.category(one)
+    def replace_character(character: str) -> str:
+        kind = "" if character.isascii() else unicodedata.category(character)
         if kind in ("Pi", "Pf", "Ps"):
-            return "'" if "SINGLE" in unicodedata.name(one, "") else '"'
-        return _STRAIGHT.get(kind, one)
+            return "'" if "SINGLE" in unicodedata.name(character, "") else '"'
+        return _STRAIGHT.get(kind, character)
 
-    return "".join(map(sign, line))
+    return "".join(map(replace_character, line))
 
 
 def _value_meant(text: str) -> str:
@@ -183,7 +183,7 @@ def _value_meant(text: str) -> str:
         return text
     text = text.partition(" #")[0].strip(" ;,")
     if text.startswith("[") or text.endswith("]") or ("," in text and '"' not in text):
-        return f"[{', '.join(_value_meant(one.strip()) for one in text.strip('[]').split(',') if one.strip())}]"
+        return f"[{', '.join(_value_meant(item.strip()) for item in text.strip('[]').split(',') if item.strip())}]"
     if text.isascii() and text.isdigit():
         return str(int(text))
     if text.startswith("{") or _is_toml(f"a = {text}"):

@@ -1,4 +1,4 @@
-"""Who has answered and who is waited for, kept by all threads of a command for whoever shows it meanwhile."""
+"""Track which nodes a command is waiting for. All threads update this state, and the progress line shows it."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from pvefleet.core.node import Outcome
 
 @dataclass(frozen=True, slots=True)
 class Waiting:
-    """One moment of a command, by the names of nodes in the order in which they were first asked.
+    """A snapshot of what a command is waiting for. Nodes are listed by name, in the order of their first request.
 
     Attributes:
-        asked: all of them.
-        answered: whose last answer is here. Who could not be reached is neither here nor in *awaited*.
-        awaited: whose next answer is not here yet.
-        sought: those that may be down, while signs of life are looked for.
+        asked: all nodes that have been sent a request.
+        answered: nodes that have answered their latest request. An unreachable node is neither here nor in *awaited*.
+        awaited: nodes with a pending request.
+        sought: nodes that may be down and are being probed for signs of life.
         busy: awaited nodes that are busy, each with its extended timeout in seconds.
     """
 
@@ -32,9 +32,9 @@ class Waiting:
 
 
 class Waits:
-    """What one command waits for. Several threads may wait for the same node.
+    """The pending requests of one command. Several threads may wait for the same node.
 
-    *reached* are nodes that are being connected to before anybody has a question for them.
+    *reached* are nodes that are being connected in advance, before any request is sent to them.
     """
 
     def __init__(self, reached: Sequence[str] = ()) -> None:
@@ -47,12 +47,12 @@ class Waits:
 
     @contextmanager
     def answers(self, names: Sequence[str]) -> Iterator[Callable[[Outcome[Any]], None]]:
-        """Note that these nodes are waited for until each one's outcome is handed in, or until the end of this."""
-        left = Counter(names)
+        """Mark *names* as awaited until the yielded function receives a node's outcome, or the context exits."""
+        pending = Counter(names)
 
-        def heard(outcome: Outcome[Any]) -> None:
+        def record_outcome(outcome: Outcome[Any]) -> None:
             with self._lock:
-                left[outcome.node] -= 1
+                pending[outcome.node] -= 1
                 self._awaited[outcome.node] -= 1
                 self._answered[outcome.node] = outcome.error is None
                 self._busy.pop(outcome.node, None)
@@ -60,12 +60,12 @@ class Waits:
         with self._lock:
             for name in names:
                 self._answered.setdefault(name, False)
-            self._awaited += left
+            self._awaited += pending
         try:
-            yield heard
+            yield record_outcome
         finally:
             with self._lock:
-                self._awaited -= left
+                self._awaited -= pending
 
     def note_busy(self, name: str, seconds: float) -> None:
         """Note that a node is busy and is waited for up to *seconds*, until its next outcome."""
@@ -74,7 +74,7 @@ class Waits:
 
     @contextmanager
     def signs_of_life(self, names: Sequence[str]) -> Iterator[None]:
-        """Note that signs of life of these nodes are looked for until the end of this."""
+        """Mark *names* as being probed for signs of life until the context exits."""
         sought = Counter(names)
         with self._lock:
             self._sought += sought
@@ -85,7 +85,7 @@ class Waits:
                 self._sought -= sought
 
     def now(self) -> Waiting:
-        """Return what is waited for at this moment."""
+        """Return a snapshot of the current state."""
         with self._lock:
             sought = tuple(self._sought)
             if not self._answered:

@@ -1,4 +1,4 @@
-"""Turning entries of hosts.toml into nodes that run commands over SSH."""
+"""Create SSH nodes from the entries of hosts.toml."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ def ssh_nodes(
     sudo: bool = True,
     known: KnownHosts | None = None,
 ) -> tuple[SshNode, ...]:
-    """Return a node for each entry. It connects with its first command, but private keys are opened now.
+    """Return a node for each entry. Nodes connect at their first command, but private keys are loaded now.
 
-    Closing all of them also closes the gateways and stepping stones they used.
+    Closing all the nodes also closes the gateways and jump nodes that they used.
 
     Args:
-        passphrase: asks for the passphrase of an encrypted private key, once per file; None means there is none.
-        peers: further nodes that may serve as stepping stones to them; they are connected to only if need be.
-        sudo: may commands run as root where the login is another one?
-        known: the host keys that hold, in place of those that are pinned in the inventory's file.
+        passphrase: asks for the passphrase of an encrypted private key, once per file. Returns None if there is none.
+        peers: additional nodes that may serve as jump hosts. They are connected only when needed.
+        sudo: run commands through sudo if the login user is not root.
+        known: the trusted host keys, to use instead of the inventory's known_hosts file.
 
     Raises:
-        HostKeysError: the file with the host keys exists and cannot be read.
+        HostKeysError: the known_hosts file exists but cannot be read.
     """
     known = known or read(inventory.known_hosts)
     keyring = Keyring(passphrase)
@@ -59,9 +59,9 @@ def shown_host_key(
     seconds: float = 7.0,
     known: KnownHosts | None = None,
 ) -> HostKey:
-    """Fetch the host key of *entry*, as ``hostkeys.fetch`` does, but through its gateway if it has one.
+    """Fetch the host key of *entry* like ``hostkeys.fetch``, but through the node's gateway if it has one.
 
-    The gateway's own key must be pinned: *known* is as for :func:`ssh_nodes`.
+    The gateway's own key must be pinned. For *known*, see :func:`ssh_nodes`.
     """
     known = known or read(inventory.known_hosts)
     finder = _route_finder((entry,), inventory, Keyring(passphrase), known)
@@ -74,7 +74,7 @@ def shown_host_key(
 def _route_finder(
     entries: Sequence[NodeEntry], inventory: Inventory, keyring: Keyring, known: KnownHosts
 ) -> RouteFinder:
-    """Return the ways to *entries*; the gateways' private keys are opened now, while somebody can be asked."""
-    used = {entry.gateway for entry in entries}
-    gateways = [entry for entry in inventory.gateways if entry.name in used]
+    """Return the route finder for *entries*. Gateway keys are loaded now, while the operator can be prompted."""
+    gateway_names = {entry.gateway for entry in entries}
+    gateways = [entry for entry in inventory.gateways if entry.name in gateway_names]
     return RouteFinder([Gateway(entry, keyring.identity(entry.identity), known) for entry in gateways])

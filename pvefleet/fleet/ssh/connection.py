@@ -1,4 +1,4 @@
-"""Fabric's Connection with everything it leaves open closed: host keys, keys offered, timeouts, reconnecting."""
+"""Fabric's Connection with strict rules for host keys, offered keys, timeouts and reconnecting."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ from pvefleet.fleet.ssh.runner import NodeRunner
 logging.getLogger("paramiko").addHandler(logging.NullHandler())
 
 _SIGNATURES = {"ssh-rsa": ("rsa-sha2-512", "rsa-sha2-256")}
-"""Type of a key to the algorithms that are used with it, where they have other names."""
+"""Maps a key type to its signature algorithms, where their names differ from the type."""
 _FAST_CIPHERS = ("aes128-gcm@openssh.com", "aes256-gcm@openssh.com")
-"""They encrypt and authenticate in one pass: paramiko's own first choice takes half as long again for long outputs."""
+"""Ciphers that encrypt and authenticate in one pass. paramiko's default takes 1.5 times as long for large output."""
 
 
 class HostKeyUnknownError(SSHException):
-    """Nothing is pinned under the node's name."""
+    """No host key is pinned under the node's name."""
 
     def __init__(self, known: KnownHosts) -> None:
         super().__init__("host key unknown")
@@ -36,7 +36,7 @@ class HostKeyUnknownError(SSHException):
 
 
 class HostKeyChangedError(SSHException):
-    """The node shows another key than the one pinned, or one that was taken back (*revoked*)."""
+    """The node presented a key that differs from the pinned key, or that is *revoked*."""
 
     def __init__(self, shown: HostKey, known: KnownHosts, *, revoked: bool = False) -> None:
         super().__init__("host key changed")
@@ -46,14 +46,14 @@ class HostKeyChangedError(SSHException):
 
 
 class ConnectionDroppedError(SSHException):
-    """The connection was lost since it was opened. It is never reopened behind anybody's back."""
+    """The connection was lost after it was opened. It is never reopened implicitly."""
 
 
 class NodeConnection(Connection):  # type: ignore[misc]
-    """One login on one node, over a *stream* to its sshd. Opened once; when it is lost, it stays lost.
+    """A login to a node over a *stream* to its sshd. It is opened once and never reconnects.
 
-    Fabric's own configuration files and ssh_config are not read: hosts.toml alone says how a node is reached.
-    *channel_seconds* is how long opening a command channel may take.
+    Fabric's configuration files and ssh_config are not read: only hosts.toml defines how a node is reached.
+    *channel_seconds* is the timeout for opening a command channel.
     """
 
     _spent: bool
@@ -65,29 +65,29 @@ class NodeConnection(Connection):  # type: ignore[misc]
             endpoint.host, user=user, port=endpoint.port, config=_config(), gateway=False, forward_agent=False
         )
         self._set(stream=stream, channel_seconds=channel_seconds, _spent=False)
-        # Fabric's own would trust any host: nothing is trusted before `login` knows what is pinned.
+        # Fabric's default policy trusts any host. Reject all hosts until `login` has the pinned keys.
         self.client.set_missing_host_key_policy(RejectPolicy())
 
     def login(self, name: str, identity: Identity, known: KnownHosts, deadline: Deadline, progress: Progress) -> None:
-        """Speak SSH over the stream: greeting, host key (pinned under *name*), authentication, in this order.
+        """Exchange banners, verify the host key that is pinned under *name*, and then authenticate.
 
         Raises:
-            SSHException, OSError, EOFError, KeyFileError: see :mod:`pvefleet.fleet.ssh.errors`, which knows them all.
+            SSHException, OSError, EOFError, KeyFileError: :mod:`pvefleet.fleet.ssh.errors` translates all of these.
         """
         progress.stage = Stage.GREETING
-        left = max(0.1, deadline.left)
-        # A key that is pinned is asked for first.
+        timeout = max(0.1, deadline.left)
+        # Request the types of the pinned keys first.
         pinned = known.key_types(name)
 
         def transport(stream: Any, **options: Any) -> Transport:
             tune(stream)
-            made = Transport(stream, **options)
-            made.handshake_timeout = left
-            security = made.get_security_options()
-            prefer_key_types(made, pinned)
+            new_transport = Transport(stream, **options)
+            new_transport.handshake_timeout = timeout
+            security = new_transport.get_security_options()
+            prefer_key_types(new_transport, pinned)
             security.ciphers = _first(_FAST_CIPHERS, security.ciphers)
-            progress.transport = made
-            return made
+            progress.transport = new_transport
+            return new_transport
 
         self.client.set_missing_host_key_policy(_Pinned(name, known, progress))
         with identity.offered() as key:
@@ -97,16 +97,16 @@ class NodeConnection(Connection):  # type: ignore[misc]
                 "key_filename": [str(file) for file in identity.files],
                 "allow_agent": key is None,
                 "look_for_keys": False,
-                "timeout": left,
-                "banner_timeout": left,
-                "auth_timeout": left,
+                "timeout": timeout,
+                "banner_timeout": timeout,
+                "auth_timeout": timeout,
                 "channel_timeout": self.channel_seconds,
                 "transport_factory": transport,
             }
             self.open()
 
     def open(self) -> None:
-        """Log in, the first time; afterwards only check that the connection still stands."""
+        """Log in on the first call. On later calls, only check that the connection is still open."""
         if self.is_connected:
             return
         if self._spent:
@@ -115,14 +115,14 @@ class NodeConnection(Connection):  # type: ignore[misc]
         super().open()
 
     def close(self) -> None:
-        """Hang up at once, whatever is under way. Never raises."""
+        """Close the connection immediately, even while commands are running. This never raises."""
         self._spent = True
         hang_up(self.stream)
         self.client.close()
 
 
 class _Pinned(MissingHostKeyPolicy):
-    """Accepts a host key only if it is pinned under the node's name. Asked before anything secret is sent."""
+    """Accepts a host key only if it is pinned under the node's name. It runs before any credentials are sent."""
 
     def __init__(self, name: str, known: KnownHosts, progress: Progress) -> None:
         self._name = name
@@ -130,26 +130,26 @@ class _Pinned(MissingHostKeyPolicy):
         self._progress = progress
 
     def missing_host_key(self, client: SSHClient, hostname: str, key: PKey) -> None:  # noqa: ARG002
-        shown = HostKey(self._name, key.get_name(), key.get_base64())
-        pinned = self._known.keys(self._name)
-        if not pinned:
+        presented = HostKey(self._name, key.get_name(), key.get_base64())
+        pinned_keys = self._known.keys(self._name)
+        if not pinned_keys:
             raise HostKeyUnknownError(self._known)
-        if self._known.revoked(self._name, shown):
-            raise HostKeyChangedError(shown, self._known, revoked=True)
-        if all(known.base64 != shown.base64 for known in pinned):
-            raise HostKeyChangedError(shown, self._known)
+        if self._known.revoked(self._name, presented):
+            raise HostKeyChangedError(presented, self._known, revoked=True)
+        if all(pinned.base64 != presented.base64 for pinned in pinned_keys):
+            raise HostKeyChangedError(presented, self._known)
         self._progress.stage = Stage.LOGIN
 
 
 def prefer_key_types(transport: Transport, key_types: Sequence[str]) -> None:
-    """Make *transport* ask for a host key of one of these types before any other, in their order."""
+    """Make *transport* request host keys of *key_types* before other types, in the given order."""
     algorithms = [algorithm for key_type in key_types for algorithm in _SIGNATURES.get(key_type, (key_type,))]
     security = transport.get_security_options()
     security.key_types = _first(algorithms, security.key_types)
 
 
 def _first(wanted: Sequence[str], offered: Sequence[str]) -> tuple[str, ...]:
-    """Order the algorithms on offer so that those of *wanted* come first, in their order."""
+    """Return the *offered* algorithms with those in *wanted* first, in the order of *wanted*."""
     found = [name for name in dict.fromkeys(wanted) if name in offered]
     return (*found, *(name for name in offered if name not in found))
 
@@ -158,7 +158,7 @@ _base = threading.local()
 
 
 def _config() -> Config:
-    """A configuration of its own for each connection; cloning one is ten times cheaper than building one."""
+    """Return a separate configuration for one connection. Cloning is ten times faster than building a new one."""
     if not hasattr(_base, "config"):
         _base.config = Config(
             lazy=True, ssh_config=SSHConfig(), overrides={"load_ssh_configs": False, "runners": {"remote": NodeRunner}}

@@ -1,4 +1,4 @@
-"""Getting a byte stream to a node's sshd before any SSH is spoken: a TCP connection, or a channel through another."""
+"""Open a byte stream to a node's sshd before the SSH handshake: a TCP connection, or a channel through a jump host."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from pvefleet.fleet.ssh.failures import Stage
 
 @dataclass(slots=True)
 class Progress:
-    """What an attempt to log in has reached; written by its thread, read by the one that waits for it.
+    """The progress of a login attempt. The attempt's thread writes it, and the waiting thread reads it.
 
-    *transport* is there from the greeting on.
+    *transport* is set from the banner exchange onward.
     """
 
     stage: Stage = Stage.RESOLVING
@@ -25,48 +25,48 @@ class Progress:
 
     @property
     def greeted(self) -> bool:
-        """Has an SSH server introduced itself? Then other addresses would only lead to the same one."""
+        """Whether an SSH banner has been received. If so, other addresses would only lead to the same server."""
         return self.transport is not None and self.transport.remote_version != ""
 
 
 @dataclass(frozen=True, slots=True)
 class Deadline:
-    """A moment by which something has to be done, on the monotonic clock."""
+    """A time on the monotonic clock by which an operation must finish."""
 
     at: float
 
     @classmethod
     def after(cls, seconds: float) -> Deadline:
-        """Return the moment *seconds* from now."""
+        """Return the deadline that is *seconds* from now."""
         return cls(time.monotonic() + seconds)
 
     @property
     def left(self) -> float:
-        """Seconds that are left, 0 once it has passed."""
+        """The remaining seconds, or 0 if the deadline has passed."""
         return max(0.0, self.at - time.monotonic())
 
 
 def dial(
     endpoint: Endpoint, deadline: Deadline, progress: Progress, through: Transport | None = None
 ) -> socket.socket | Channel:
-    """Connect to *endpoint*, or let the far end of *through* connect there.
+    """Connect to *endpoint*, directly or from the jump host at the other end of *through*.
 
-    Resolving a name cannot be interrupted: run this in a thread that may be left behind.
+    Name resolution cannot be interrupted, so call this in a thread that can be abandoned.
 
     Raises:
-        OSError: as the socket or the resolver says.
-        paramiko.SSHException: the far end of *through* cannot connect, or did not say so in time.
+        OSError: the socket or the resolver failed.
+        paramiko.SSHException: the jump host cannot connect, or did not respond in time.
     """
     if through is not None:
         progress.stage = Stage.CONNECTING
         return through.open_channel("direct-tcpip", (endpoint.host, endpoint.port), ("", 0), timeout=deadline.left)
     progress.stage = Stage.RESOLVING
-    choices = socket.getaddrinfo(endpoint.host, endpoint.port, type=socket.SOCK_STREAM)
+    addresses = socket.getaddrinfo(endpoint.host, endpoint.port, type=socket.SOCK_STREAM)
     progress.stage = Stage.CONNECTING
     failure: OSError = TimeoutError(f"connection to {endpoint} timed out")
-    for number, (family, kind, protocol, _, address) in enumerate(choices):
+    for number, (family, kind, protocol, _, address) in enumerate(addresses):
         stream = socket.socket(family, kind, protocol)
-        stream.settimeout(max(0.01, deadline.left / (len(choices) - number)))
+        stream.settimeout(max(0.01, deadline.left / (len(addresses) - number)))
         try:
             stream.connect(address)
         except OSError as error:
@@ -78,11 +78,11 @@ def dial(
 
 
 def tune(stream: object) -> None:
-    """Set what a TCP connection for SSH needs; a channel through another node has no such settings.
+    """Set the TCP options for an SSH connection. Do nothing for a channel through a jump host.
 
-    Without TCP_NODELAY every command waits 40 ms for a delayed acknowledgement. A peer that is gone is noticed after
-    about 20 s: probes when idle, the user timeout when data is in flight. SSH's own keepalive would only hide it: the
-    unacknowledged request suppresses the probes.
+    Without TCP_NODELAY, every command waits 40 ms for a delayed acknowledgement. A dead peer is detected after about
+    20 s: by keepalive probes when idle, and by the user timeout when data is in flight. SSH's own keepalive would hide
+    the failure, because its unacknowledged request suppresses the probes.
     """
     if not isinstance(stream, socket.socket):
         return
@@ -95,7 +95,7 @@ def tune(stream: object) -> None:
 
 
 def hang_up(stream: socket.socket | Channel) -> None:
-    """End *stream* so that a thread that reads from it wakes up at once. Never raises, never waits."""
+    """Close *stream* and immediately wake any thread that reads from it. This never raises or blocks."""
     if isinstance(stream, socket.socket):
         with suppress(OSError):
             stream.shutdown(socket.SHUT_RDWR)

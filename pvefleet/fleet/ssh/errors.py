@@ -1,4 +1,4 @@
-"""The one place where paramiko's, the socket's and the resolver's errors become the operator's sentences."""
+"""Translate the exceptions of paramiko, sockets and the resolver into errors for the operator."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from pvefleet.fleet.ssh.runner import FloodError, LostError, NotRunError, Overdu
 
 
 def login_failure(error: BaseException, stage: Stage) -> Failure:
-    """Say why an attempt that had come to *stage* failed."""
+    """Return the failure for a login attempt that raised *error* at *stage*."""
     match error:
         case KeyFileError():
             return Failure(Reason.KEY_FILE, str(error), error.hint)
@@ -58,11 +58,11 @@ def login_failure(error: BaseException, stage: Stage) -> Failure:
 
 
 def run_failure(node: str, program: str, error: BaseException, *, seconds: float, dropped: bool) -> NodeError:
-    """Say what became of a command that gave no result.
+    """Return the error for a command that raised *error* instead of giving a result.
 
     Args:
-        seconds: the command's limit.
-        dropped: is the connection gone?
+        seconds: the command's timeout.
+        dropped: whether the connection has been lost.
     """
     command = Unanswered(node, program, seconds)
     match error:
@@ -81,16 +81,16 @@ def run_failure(node: str, program: str, error: BaseException, *, seconds: float
 
 def _key_changed(error: HostKeyChangedError) -> Failure:
     known = error.known
-    shown = f"SSH host key {error.shown.fingerprint} ({error.shown.type})"
+    presented = f"SSH host key {error.shown.fingerprint} ({error.shown.type})"
     if error.revoked:
-        return Failure(Reason.HOST_KEY_CHANGED, f"{shown} is revoked in {known.path}", REVOKED_KEY_HINT)
+        return Failure(Reason.HOST_KEY_CHANGED, f"{presented} is revoked in {known.path}", REVOKED_KEY_HINT)
     pinned = known.keys(error.shown.name)
     expected = ", ".join(f"{key.fingerprint} ({key.type}, line {key.line})" for key in pinned)
     hint = (
         "another host may be using this address. If {node} was reinstalled, "
         f"remove line {pinned[0].line} of {known.path}, then run: {PROGRAM} -H {{node}} cluster.trust"
     )
-    return Failure(Reason.HOST_KEY_CHANGED, f"{shown} does not match {expected} in {known.path}", hint)
+    return Failure(Reason.HOST_KEY_CHANGED, f"{presented} does not match {expected} in {known.path}", hint)
 
 
 def _no_route(error: OSError) -> Failure:

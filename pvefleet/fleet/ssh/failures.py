@@ -1,4 +1,4 @@
-"""Why a login or a command over SSH came to nothing, in the operator's sentences: the same for both transports."""
+"""Error messages for failed SSH logins and commands, shared by both SSH transports."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pvefleet.fleet.ssh.known_hosts import KnownHosts
 
 
 class Stage(IntEnum):
-    """How far an attempt to log in has come; the further, the more its failure says about the node."""
+    """The stages of a login attempt. A failure at a later stage reveals more about the node."""
 
     RESOLVING = 0
     GATEWAY = 1
@@ -31,7 +31,7 @@ FINAL = frozenset(
         Reason.GATEWAY,
     }
 )
-"""Reasons that another address cannot change: the same sshd, or this side, would say the same again."""
+"""Reasons that apply to every address, because they come from the node's sshd or from the local configuration."""
 
 _TELLING = (
     Reason.KEY_FILE,
@@ -48,7 +48,7 @@ _TELLING = (
     Reason.GATEWAY,
     Reason.NOT_TRIED,
 )
-"""The most telling first: of several addresses' failures, this one says most about the node."""
+"""Reasons from most to least informative. If several addresses fail, the most informative failure is reported."""
 
 _HINTS = {
     Reason.NAME: "check the address in hosts.toml, and name resolution on this workstation",
@@ -72,11 +72,11 @@ REVOKED_KEY_HINT = "do not log in to this host until you know why it uses a revo
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """Why one attempt to log in failed.
+    """The reason why a login attempt failed.
 
     Attributes:
         text: the cause, as it is printed after the address and a colon.
-        hint: what to do, where it is not the reason's usual one.
+        hint: what to do, if that differs from the default hint for the reason.
     """
 
     reason: Reason
@@ -94,30 +94,33 @@ OVERRUN = {
     Stage.GREETING: Failure(Reason.NO_BANNER, "TCP connection accepted, but no SSH banner received"),
     Stage.LOGIN: Failure(Reason.AUTH_TIMEOUT, "SSH authentication timed out"),
 }
-"""Why an attempt that was still under way at the end of its time did not get further."""
+"""The failure of an attempt that timed out, by the stage that it had reached."""
 
 
 def unreachable(node: str, failures: list[tuple[str, Failure]]) -> Unreachable:
-    """Sum up the failures of all addresses.
+    """Combine the failures of all routes into one error.
 
-    *failures* are where (``host:port`` or ``host:port via PEER``) and why, in the order tried; not empty.
+    *failures* are pairs of a route (``host:port`` or ``host:port via PEER``) and its failure, in the order tried.
+    There must be at least one.
     """
-    where, worst = min(failures, key=lambda item: _TELLING.index(item[1].reason))
-    others = [place for place, _ in failures if place != where]
+    worst_route, worst = min(failures, key=lambda item: _TELLING.index(item[1].reason))
+    others = [route for route, _ in failures if route != worst_route]
     also = f" (also tried: {', '.join(others)})" if others and worst.reason not in FINAL else ""
-    subject = f"{where}: " if where and worst.reason not in (Reason.KEY_FILE, Reason.HOST_KEY_UNKNOWN) else ""
+    subject = (
+        f"{worst_route}: " if worst_route and worst.reason not in (Reason.KEY_FILE, Reason.HOST_KEY_UNKNOWN) else ""
+    )
     hint = (worst.hint or _HINTS.get(worst.reason, "")).replace("{node}", node)
     return Unreachable(
         node,
         f"{node} is unreachable: {subject}{worst.text}{also}",
         reason=worst.reason,
-        tried=tuple(place for place, _ in failures if place),
+        tried=tuple(route for route, _ in failures if route),
         hint=hint,
     )
 
 
 def key_unknown(known: KnownHosts) -> Failure:
-    """Say that nothing is pinned for a node; no connection is needed to know that."""
+    """Return the failure for a node that has no pinned host key. This can be detected without connecting."""
     text = f"its SSH host key is not in {known.path}"
     if known.problems:
         text = f"{text}, or is on a line that could not be parsed: {known.problems[0]}"
@@ -126,19 +129,19 @@ def key_unknown(known: KnownHosts) -> Failure:
 
 @dataclass(frozen=True, slots=True)
 class Unanswered:
-    """A command with a limit of *seconds* that gave no result, and the errors for what became of it."""
+    """Builds the errors for a command that gave no result. *seconds* is the command's timeout."""
 
     node: str
     program: str
     seconds: float
 
     def stopped(self) -> TimedOut:
-        """The node has kept the limit."""
+        """Return the error for a command that the node stopped at its timeout."""
         text = f"{self.program} on {self.node} timed out after {self.seconds:g} s and was stopped"
         return TimedOut(self.node, text, seconds=self.seconds)
 
     def unkillable(self) -> TimedOut:
-        """The node answers, and could not keep the limit."""
+        """Return the error for a command that timed out and that the node, although responsive, cannot kill."""
         text = f"{self.program} on {self.node} timed out after {self.seconds:g} s and cannot be killed"
         hint = (
             "the process is blocked on a disk or file system; "
@@ -147,29 +150,29 @@ class Unanswered:
         return TimedOut(self.node, text, seconds=self.seconds, hint=hint)
 
     def kept_open(self, status: int) -> TimedOut:
-        """It has ended, and its output has not."""
+        """Return the error for a command that has exited while its output is still open."""
         text = f"{self.program} on {self.node} exited with code {status}, but a child process kept its output open"
         return TimedOut(self.node, text, seconds=self.seconds)
 
     def frozen(self) -> OutcomeUnknown:
-        """The connection stands, and nothing comes."""
+        """Return the error for a connection that is still open but no longer responds."""
         text = f"{self.node} stopped responding while {self.program} was running; the outcome is unknown"
         return OutcomeUnknown(self.node, text, hint=f"check the result when {self.node} responds again")
 
     def no_session(self, refusal: str = "") -> Unreachable:
-        """The node gave no channel for it, with or without a word."""
+        """Return the error for a node that did not open a channel, with an explicit *refusal* or without a reply."""
         text = f"{self.node} has stopped responding: {self.program} was not run"
         if refusal:
             text = f"{self.node} accepted the SSH login, but did not open a session ({refusal})"
         return Unreachable(self.node, text, reason=Reason.NO_SESSION, hint=_HINTS[Reason.NO_SESSION])
 
     def lost_before(self) -> Unreachable:
-        """The connection was gone already."""
+        """Return the error for a connection that was lost before the command was sent."""
         text = f"the connection to {self.node} was lost before {self.program} was run"
         return Unreachable(self.node, text, reason=Reason.CLOSED, hint="retry; the next attempt opens a new connection")
 
     def lost(self, status: int | None = None) -> OutcomeUnknown:
-        """The connection ended under it, before or after its exit status."""
+        """Return the error for a connection that was lost during the command, before or after its exit *status*."""
         lost, hint = f"the connection to {self.node} was lost", "check the result before you repeat the command"
         if status is not None:
             text = f"{lost}: {self.program} exited with code {status}, but its output is incomplete"

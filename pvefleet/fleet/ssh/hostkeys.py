@@ -1,4 +1,4 @@
-"""Trusting a node's host key: fetch what it shows, compare with what is pinned, pin it."""
+"""Fetch a node's host key, so that it can be compared with the pinned keys and then pinned."""
 
 from __future__ import annotations
 
@@ -28,19 +28,17 @@ def fetch(
 def seek(
     entry: NodeEntry | GatewayEntry, *, seconds: float = 7.0, routes: tuple[Route, ...] = (), prefer: Sequence[str] = ()
 ) -> tuple[HostKey, str]:
-    """Ask the sshd of *entry* for its host key; return that, and the label of the way to it.
+    """Request the host key from the sshd of *entry*. Return the key and the label of the route used.
 
-    Nothing is sent but the greeting and the key exchange.
-
-    Whether it is the right one, only the operator can tell.
+    Only the banner and the key exchange are sent. The key is not verified; only the operator can do that.
 
     Args:
-        seconds: how long all of its addresses together may take.
-        routes: ways to it, where it stands behind a gateway; its own addresses if empty.
-        prefer: the types of its pinned keys. A server has several keys and shows one, so these are asked for first.
+        seconds: the timeout for all addresses together.
+        routes: the routes to a node behind a gateway. If empty, the node's own addresses are used.
+        prefer: the types of the pinned keys. They are requested first, because a server presents only one of its keys.
     """
     addresses = outer_addresses(entry) if isinstance(entry, NodeEntry) else (entry.endpoint,)
-    ways = routes or tuple(Route(address, str(address)) for address in addresses)
+    candidates = routes or tuple(Route(address, str(address)) for address in addresses)
     deadline = Deadline.after(seconds)
 
     def work(stream: socket.socket | Channel, _endpoint: Endpoint, progress: Progress) -> HostKey:
@@ -58,4 +56,4 @@ def seek(
             transport.close()
         return HostKey(entry.name, key.get_name(), key.get_base64())
 
-    return race(entry.name, ways, work, deadline)
+    return race(entry.name, candidates, work, deadline)

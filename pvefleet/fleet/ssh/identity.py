@@ -1,4 +1,4 @@
-"""Private keys: finding, opening and unlocking them, once, before any connection is made."""
+"""Find, load and decrypt SSH private keys, once and before any connection is made."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _CLASSES: tuple[type[PKey], ...] = (Ed25519Key, ECDSAKey, RSAKey)
 
 
 _USUAL = ("~/.ssh/id_ed25519", "~/.ssh/id_ecdsa", "~/.ssh/id_rsa")
-"""What ssh offers, too, where nobody names a key."""
+"""The key files that ssh also offers when no key is configured."""
 
 
 class KeyFileError(Exception):
@@ -30,9 +30,9 @@ class KeyFileError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """What a login is made with: a key, the agent's key with this public half, or whatever the agent has.
+    """Login credentials: a private key, one key in ssh-agent (identified by its public key), or all keys in ssh-agent.
 
-    In the last case *files* are private keys that are offered as well, and need no passphrase.
+    In the last case, the unencrypted private keys in *files* are offered as well.
     """
 
     key: PKey | None = None
@@ -41,9 +41,9 @@ class Identity:
 
     @contextmanager
     def offered(self) -> Iterator[PKey | None]:
-        """Yield the key to offer, for the time of one login; None offers every key of the agent.
+        """Yield the key to offer during one login. None means that every key in ssh-agent is offered.
 
-        An agent's key is asked for anew each time: its connection to the agent serves one login at a time.
+        A key in ssh-agent is requested again each time, because an agent connection serves only one login at a time.
         """
         if self.agent_blob is None:
             yield self.key
@@ -59,7 +59,7 @@ class Identity:
 class Keyring:
     """Loads each private key file once, and asks for each passphrase once.
 
-    *passphrase* asks the operator; None means there is none to be had.
+    *passphrase* prompts the operator, and returns None if no passphrase is available.
     """
 
     def __init__(self, passphrase: Callable[[Path], str | None]) -> None:
@@ -67,7 +67,7 @@ class Keyring:
         self._loaded: dict[Path | None, Identity | KeyFileError] = {}
 
     def identity(self, path: Path | None) -> Identity | KeyFileError:
-        """Return what to log in with for *path* (None: what ssh offers by itself), or why that cannot be."""
+        """Return the credentials for *path*, or the error if it cannot be used. None selects ssh's default keys."""
         if path not in self._loaded:
             try:
                 self._loaded[path] = self._usual() if path is None else self._load(path)
@@ -76,20 +76,20 @@ class Keyring:
         return self._loaded[path]
 
     def _usual(self) -> Identity:
-        """Return the keys of the agent and those in ``~/.ssh``; a passphrase is asked for if nothing else is left."""
-        opened, locked = [], []
+        """Return the keys in ssh-agent and ``~/.ssh``. Prompt for a passphrase only if no other key is available."""
+        unencrypted, encrypted = [], []
         for name in _USUAL:
-            with suppress(RuntimeError, KeyFileError):  # a user without a home
+            with suppress(RuntimeError, KeyFileError):  # the user has no home directory
                 path = Path(name).expanduser()
                 if path.is_file():
                     try:
                         _open(path, None)
-                        opened.append(path)
+                        unencrypted.append(path)
                     except PasswordRequiredException:
-                        locked.append(path)
-        if locked and not opened and not agent_keys():
-            return self._load(locked[0])
-        return Identity(files=tuple(opened))
+                        encrypted.append(path)
+        if encrypted and not unencrypted and not agent_keys():
+            return self._load(encrypted[0])
+        return Identity(files=tuple(unencrypted))
 
     def _load(self, path: Path) -> Identity:
         data = _read(path)
@@ -114,9 +114,10 @@ class Keyring:
 
 
 def public_half(path: Path) -> str:
-    """Return the public key of a private key file as a line of authorized_keys; empty where only a passphrase gives it.
+    """Return the public key of a private key file as an authorized_keys line, or "" if that needs the passphrase.
 
-    Beside the file it stands with its comment. An OpenSSH key carries it unencrypted, any other has to be opened.
+    The ``.pub`` file is preferred, because it has the comment. Otherwise an OpenSSH key file contains the public key
+    unencrypted, and a file of any other format must be loaded.
     """
     with suppress(OSError, UnicodeDecodeError):
         if line := path.with_name(f"{path.name}.pub").read_text(encoding="utf-8").strip():
@@ -129,7 +130,7 @@ def public_half(path: Path) -> str:
 
 
 def agent_keys() -> tuple[str, ...]:
-    """Return the public keys that the SSH agent offers, each as type and base64, in their order."""
+    """Return the public keys in ssh-agent, in order, each as its type and base64 text."""
     with _held_by_agent() as keys:
         return tuple(_line(key.asbytes()) for key in keys)
 
@@ -137,7 +138,7 @@ def agent_keys() -> tuple[str, ...]:
 def default_public_keys() -> tuple[str, ...]:
     """Return the public keys that a login without a configured identity may use."""
     keys = list(agent_keys())
-    with suppress(RuntimeError):  # a user without a home
+    with suppress(RuntimeError):  # the user has no home directory
         keys += filter(None, (public_half(Path(name).expanduser()) for name in _USUAL))
     return tuple(keys)
 
@@ -167,7 +168,7 @@ def _refuse_others(path: Path, data: bytes) -> None:
 
 
 def _openssh_header(data: bytes) -> bytes | None:
-    """Return the public key that an OpenSSH private key file carries unencrypted; None for any other format."""
+    """Return the unencrypted public key in an OpenSSH private key file, or None for any other format."""
     try:
         body = base64.b64decode(b"".join(data.split(b"-----")[2].split()))
         if not body.startswith(_MAGIC):
@@ -187,7 +188,7 @@ def _field(data: bytes) -> tuple[bytes, bytes]:
 
 @contextmanager
 def _held_by_agent() -> Iterator[Sequence[PKey]]:
-    """Yield the keys of the SSH agent, which can be used until the end of this; none where there is no agent."""
+    """Yield the keys in ssh-agent, which are usable inside the context. Yield no keys if there is no agent."""
     try:
         agent = Agent()
     except (SSHException, OSError):

@@ -1,8 +1,8 @@
-"""Host keys, pinned under the node's name in hosts.toml: what a known_hosts file says, and adding to it.
+"""Read and extend a known_hosts file in which host keys are pinned under the node names of hosts.toml.
 
-A name stands for the machine whatever address leads to it, so one line per node is enough and an address that changes
-hands is noticed. Understood are all plain forms: ``NAME``, lists, ``[NAME]:PORT``, hashed names, wildcards. What cannot
-be understood is reported, never skipped in silence.
+A name identifies a host at any address, so one line per node is enough, and an address that moves to another host is
+detected. All plain forms are supported: ``NAME``, lists, ``[NAME]:PORT``, hashed names and wildcards. Lines that cannot
+be parsed are reported, never silently skipped.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class HostKeysError(InventoryError):
 
 @dataclass(frozen=True, slots=True)
 class HostKey:
-    """One machine's public key; *line* is where it stands in the file it came from, 0 if it came over the network."""
+    """A host's public key. *line* is its line number in known_hosts, or 0 if it was received over the network."""
 
     name: str
     type: str
@@ -55,7 +55,7 @@ class _Line:
 
 @dataclass(frozen=True, slots=True)
 class KnownHosts:
-    """What one file says; *problems* are lines that cannot be understood, as ``line 7: why``."""
+    """A parsed known_hosts file. *problems* describes each unparsable line as ``line 7: REASON``."""
 
     path: Path
     problems: tuple[str, ...]
@@ -74,17 +74,17 @@ class KnownHosts:
         return tuple(key.type for key in self.keys(name))
 
     def with_keys(self, keys: Iterable[HostKey]) -> KnownHosts:
-        """Return the same with further keys pinned under their names, for as long as this is kept."""
-        more = tuple(_Line(key.line, False, key.name, key.type, key.base64) for key in keys)
-        return replace(self, _lines=(*self._lines, *more))
+        """Return a copy in which *keys* are also pinned under their names. The file is not changed."""
+        added = tuple(_Line(key.line, False, key.name, key.type, key.base64) for key in keys)
+        return replace(self, _lines=(*self._lines, *added))
 
     def revoked(self, name: str, key: HostKey) -> bool:
-        """Tell whether a ``@revoked`` line takes *key* away from *name*."""
+        """Check whether a ``@revoked`` line revokes *key* for *name*."""
         return any(line.revoked and line.base64 == key.base64 and _matches(line.hosts, name) for line in self._lines)
 
 
 def read(path: Path) -> KnownHosts:
-    """Read a known_hosts file; one that does not exist pins nothing."""
+    """Read a known_hosts file. A missing file is treated as empty."""
     try:
         data = path.read_bytes()
     except FileNotFoundError:
@@ -98,7 +98,7 @@ def known(path: Path, name: str) -> tuple[HostKey, ...]:
     """Return the keys that *path* pins under *name*.
 
     Raises:
-        HostKeysError: the file cannot be read, or nothing is found for *name* and a line of it is not understood.
+        HostKeysError: the file cannot be read, or it has no key for *name* and contains an unparsable line.
     """
     hosts = read(path)
     keys = hosts.keys(name)
@@ -108,7 +108,7 @@ def known(path: Path, name: str) -> tuple[HostKey, ...]:
 
 
 def append(path: Path, key: HostKey) -> bool:
-    """Pin *key* under its name at the end of *path*, under a lock; False if it was pinned already.
+    """Append *key* to *path* under a file lock. Return False if the key was already pinned.
 
     Raises:
         HostKeysError: the file cannot be written, or it pins another key of the same type under that name.
@@ -156,21 +156,21 @@ def _parse(path: Path, data: bytes) -> KnownHosts:
 def _line(number: int, text: str) -> _Line | None:
     if not text or text.startswith("#"):
         return None
-    words = text.split()
-    marker = words.pop(0) if words[0].startswith("@") else ""
+    fields = text.split()
+    marker = fields.pop(0) if fields[0].startswith("@") else ""
     if marker == "@cert-authority":
         raise ValueError("host certificates (@cert-authority) are not supported")
     if marker not in ("", "@revoked"):
         raise ValueError(f"unknown marker {marker}")
-    if len(words) < 3:
+    if len(fields) < 3:
         raise ValueError("expected host names, a key type and a key")
-    hosts, kind, key = words[:3]
+    hosts, kind, key = fields[:3]
     try:
         blob = base64.b64decode(key, validate=True)
     except binascii.Error as error:
         raise ValueError("the key is not valid base64") from error
-    named = blob[4 : 4 + int.from_bytes(blob[:4], "big")].decode("ascii", "replace")
-    if not _TYPE.match(kind) or named != kind:
+    embedded_type = blob[4 : 4 + int.from_bytes(blob[:4], "big")].decode("ascii", "replace")
+    if not _TYPE.match(kind) or embedded_type != kind:
         raise ValueError(f"the key does not match its declared type {kind}")
     return _Line(number, marker == "@revoked", hosts, kind, key)
 

@@ -1,4 +1,4 @@
-"""A node reached over SSH."""
+"""A node that is reached over SSH with Fabric and paramiko."""
 
 from __future__ import annotations
 
@@ -27,15 +27,15 @@ from pvefleet.fleet.ssh.wire import BECOMES_ROOT, SESSIONS, SUDO_SECONDS, Reques
 
 
 class SshNode:
-    """One node, connected to when the first command is run, and held open until closed.
+    """A node that connects when its first command is run and stays connected until it is closed.
 
-    Several threads may run commands at the same time. A connection that is lost is reported once, by the command it was
-    lost under or by the next one, which is then not run; only the command after that connects anew.
+    Several threads may run commands at the same time. A lost connection is reported once: by the command that was
+    running, or else by the next command, which is then not run. Only the command after that reconnects.
 
     Args:
-        identity: what to log in with, or why that cannot be.
-        connect_seconds: how long reaching it may take, over all ways.
-        sudo: may it become root where the login is another one?
+        identity: the login credentials, or the error that occurred while loading them.
+        connect_seconds: the connection timeout, for all routes together.
+        sudo: run commands through sudo if the login user is not root.
     """
 
     def __init__(
@@ -51,9 +51,9 @@ class SshNode:
         self.entry = entry
         self.name = entry.name
         self.via = ""
-        """``address:port`` or ``address:port via PEER``; empty before the first contact."""
+        """The route in use: ``address:port`` or ``address:port via PEER``. Empty before the first connection."""
         self.coming = False
-        """Is it being reached at one of its own addresses right now?"""
+        """Whether a connection to one of the node's own addresses is being attempted."""
         self._identity = identity
         self._known = known
         self._finder = finder
@@ -69,29 +69,29 @@ class SshNode:
 
     @property
     def standing(self) -> NodeConnection | None:
-        """Its connection, if it is open right now."""
+        """The connection if it is currently open, else None."""
         connection = self._connection
         return connection if connection is not None and connection.is_connected else None
 
     @property
     def untried(self) -> bool:
-        """Has nobody tried to reach it yet?"""
+        """Whether no connection attempt has been started yet."""
         return self._ended == 0 and not self._opening.locked()
 
     def wake(self) -> None:
-        """Start reaching it at its own addresses, in a thread of its own."""
+        """Start connecting to the node's own addresses in a background thread."""
 
-        def arrive() -> None:
+        def connect() -> None:
             with suppress(NodeError):
                 self._connected()
 
         self.coming = True
-        threading.Thread(target=arrive, name=f"wake-{self.name}", daemon=True).start()
+        threading.Thread(target=connect, name=f"wake-{self.name}", daemon=True).start()
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
-        """Run *argv* there; see :meth:`pvefleet.core.node.Node.run`.
+        """Run *argv* on the node; see :meth:`pvefleet.core.node.Node.run`.
 
-        A program that does not exist or may not be executed is a result with exit 127 or 126, as a shell has it.
+        As in a shell, a missing program gives exit status 127, and a program that is not executable gives 126.
         """
         program = PurePosixPath(argv[0]).name
         try:
@@ -108,17 +108,17 @@ class SshNode:
             busy = NotRunError(f"{SESSIONS} commands are already running", refused=True)
             raise run_failure(self.name, program, busy, seconds=timeout, dropped=False)
         try:
-            answer = _answer(connection, prepared, stdin)
+            result = _answer(connection, prepared, stdin)
         except (SSHException, OSError, EOFError) as error:
             raise self._lost(connection, program, error, timeout) from error
         finally:
             self._sessions.release()
-        if answer is None:
+        if result is None:
             raise Unanswered(self.name, program, timeout).stopped()
-        return answer
+        return result
 
     def close(self) -> None:
-        """Hang up. Never raises; may be called twice; the next command connects anew."""
+        """Close the connection. This never raises and may be called twice. The next command reconnects."""
         self._shut = True
         connection, self._connection = self._connection, None
         if connection is not None:
@@ -126,10 +126,10 @@ class SshNode:
         self._finder.leave(self)
 
     def _connected(self) -> NodeConnection:
-        """Return the open connection; if there was none yet, one caller opens it and the others wait for that."""
-        deadline, seen = Deadline.after(self._seconds), self._ended
-        if (standing := self.standing) is not None:
-            return standing
+        """Return the open connection. If there is none yet, one caller opens it while the others wait."""
+        deadline, attempts_before = Deadline.after(self._seconds), self._ended
+        if (open_connection := self.standing) is not None:
+            return open_connection
         if not self._opening.acquire(timeout=self._seconds):
             raise unreachable(self.name, [("", OVERRUN[Stage.CONNECTING])])
         try:
@@ -139,7 +139,7 @@ class SshNode:
             if connection is not None:
                 self._connection = None
                 raise ConnectionDroppedError("the connection was lost")
-            if self._ended != seen and self._failure is not None:
+            if self._ended != attempts_before and self._failure is not None:
                 raise self._failure
             self._connection = connection = self._reach(deadline)
             return connection
@@ -172,27 +172,27 @@ class SshNode:
         return connection
 
     def _becomes_root(self, connection: NodeConnection) -> bool:
-        """May this login, which is not root's, become root without a password? Where not, it works as who it is."""
+        """Check whether the non-root login user has passwordless sudo. If not, commands run as that user."""
         started = time.monotonic()
         try:
-            answer = _answer(connection, request(BECOMES_ROOT, SUDO_SECONDS), b"")
+            result = _answer(connection, request(BECOMES_ROOT, SUDO_SECONDS), b"")
         except (SSHException, OSError, EOFError) as error:
             connection.close()
             log_action(self.name, "check sudo", "error: the connection was lost", started)
             raise run_failure(self.name, "sudo", error, seconds=SUDO_SECONDS, dropped=True) from error
-        log_action(self.name, "check sudo", "error: timed out" if answer is None else f"exit {answer.exit}", started)
-        return answer is not None and answer.exit == 0
+        log_action(self.name, "check sudo", "error: timed out" if result is None else f"exit {result.exit}", started)
+        return result is not None and result.exit == 0
 
     def _detours(self) -> tuple[Route, ...] | None:
-        """Its own addresses are used up: from now on it waits for others, so that nobody should wait for it."""
+        """Return routes through peers. The node now waits for its peers, so they must stop waiting for it."""
         self.coming = False
         return self._finder.detours(self.entry)
 
     def _lost(self, connection: NodeConnection, program: str, error: BaseException, seconds: float) -> NodeError:
         dropped = not connection.is_connected
-        mute = isinstance(error, OverdueError) and not error.alive
+        frozen = isinstance(error, OverdueError) and not error.alive
         unanswered = isinstance(error, NotRunError) and not error.refused
-        if dropped or mute or unanswered:
+        if dropped or frozen or unanswered:
             if self._connection is connection:
                 self._connection = None
             connection.close()
@@ -200,7 +200,7 @@ class SshNode:
 
 
 def _answer(connection: NodeConnection, prepared: Request, stdin: bytes) -> CommandResult | None:
-    """Run a line that is ready to be sent; None where it was stopped at its limit."""
+    """Run the *prepared* command line. Return None if the node stopped the command at its timeout."""
     result = connection.run(
         prepared.line,
         in_stream=io.BytesIO(stdin),

@@ -1,4 +1,4 @@
-"""The command line by which the system's ``ssh`` takes the same way as our own connections. Decides alone."""
+"""Build command lines that make the system's ``ssh`` use the same routes as pvefleet. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from pvefleet.fleet.addresses import SSH_PORT, parse_endpoint
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """One machine on the way. Its host key is pinned under *name*, or is one of *host_keys*.
+    """One host on a route. Its host key is pinned under *name*, or is one of *host_keys*.
 
-    Without an *identity* the agent and ssh's usual files are used.
+    Without an *identity*, ssh uses ssh-agent and its default key files.
     """
 
     name: str
@@ -26,64 +26,64 @@ class Stop:
 
 
 def stops(name: str, inventory: Inventory, vias: Mapping[str, str]) -> tuple[Stop, ...]:
-    """Return the way to the node or gateway called *name*, itself the last.
+    """Return the hops to the node or gateway called *name*, ending with that host.
 
-    *vias* is how nodes were reached, as :attr:`~pvefleet.core.node.Node.via` has it.
+    *vias* maps node names to the routes by which they were reached; see :attr:`~pvefleet.core.node.Node.via`.
     """
-    machines: tuple[NodeEntry | GatewayEntry, ...] = (*inventory.nodes, *inventory.gateways)
-    entry = next(one for one in machines if one.name == name)
-    place, _, before = vias.get(name, "").partition(" via ")
-    endpoint = parse_endpoint(place, SSH_PORT) if place else entry.endpoint
-    last = Stop(name, endpoint, entry.user, entry.identity, entry.host_keys if isinstance(entry, NodeEntry) else ())
-    return (*stops(before, inventory, vias), last) if before else (last,)
+    hosts: tuple[NodeEntry | GatewayEntry, ...] = (*inventory.nodes, *inventory.gateways)
+    entry = next(host for host in hosts if host.name == name)
+    address, _, jump_host = vias.get(name, "").partition(" via ")
+    endpoint = parse_endpoint(address, SSH_PORT) if address else entry.endpoint
+    hop = Stop(name, endpoint, entry.user, entry.identity, entry.host_keys if isinstance(entry, NodeEntry) else ())
+    return (*stops(jump_host, inventory, vias), hop) if jump_host else (hop,)
 
 
 def ssh_argv(way: Sequence[Stop], known_hosts: Path, command: str = "") -> tuple[str, ...]:
-    """Return what opens a shell at the end of *way*, or runs *command* there by the shell of whoever logs in."""
+    """Return the argv that opens a shell on the last hop of *way*, or runs *command* in the login shell there."""
     return (*_to(way, known_hosts), *([command] if command else []))
 
 
 def master_argv(way: Sequence[Stop], known_hosts: Path, socket: Path) -> tuple[str, ...]:
-    """Return what logs in, says how far it has come, and then lets commands through that come to *socket*."""
+    """Return the argv of a master process that logs in, prints its progress and accepts commands on *socket*."""
     options = ("BatchMode=yes", "ServerAliveInterval=5", "ServerAliveCountMax=3", "UpdateHostKeys=no")
-    settings = [word for option in options for word in ("-o", option)]
+    settings = [argument for option in options for argument in ("-o", option)]
     return _to(way, known_hosts, "-v", "-N", "-M", "-S", _literal(str(socket)), *settings)
 
 
 def through_argv(socket: Path, line: str, *more: str) -> tuple[str, ...]:
-    """Return what runs *line* through a master. Without that one it fails: it has no way of its own."""
+    """Return the argv that runs *line* through the master at *socket*. It fails if the master is not running."""
     options = ("-F", "none", "-T", "-S", _literal(str(socket)), "-o", "ProxyCommand=false", *more)
     return ("ssh", *options, "--", "master", line)
 
 
 def _to(way: Sequence[Stop], known_hosts: Path, *more: str) -> tuple[str, ...]:
-    """Return the command line up to the host. What holds for us holds for it: no configuration of ssh has a say."""
-    *before, last = way
+    """Return the argv up to and including the host. Like pvefleet's own connections, it ignores ssh_config."""
+    *jump_hosts, target = way
     options = {
         "StrictHostKeyChecking": "yes",
-        "HostKeyAlias": last.name,
+        "HostKeyAlias": target.name,
         "UserKnownHostsFile": _quoted(known_hosts),
         "GlobalKnownHostsFile": "/dev/null",
         "CheckHostIP": "no",
     }
-    if last.identity:
-        options |= {"IdentityFile": _quoted(last.identity), "IdentitiesOnly": "yes"}
-    if last.host_keys:
-        lines = " ".join(f'"{last.name} {key}"' for key in last.host_keys)
+    if target.identity:
+        options |= {"IdentityFile": _quoted(target.identity), "IdentitiesOnly": "yes"}
+    if target.host_keys:
+        lines = " ".join(f'"{target.name} {key}"' for key in target.host_keys)
         options["KnownHostsCommand"] = _literal(f"/usr/bin/printf %s\\n {lines}")
-    if before:
-        options["ProxyCommand"] = _literal(shlex.join(_to(before, known_hosts, "-W", str(last.endpoint))))
-    settings = [word for name, value in options.items() for word in ("-o", f"{name}={value}")]
-    port = str(last.endpoint.port)
-    return ("ssh", "-F", "none", *settings, "-p", port, "-l", last.user, *more, "--", last.endpoint.host)
+    if jump_hosts:
+        options["ProxyCommand"] = _literal(shlex.join(_to(jump_hosts, known_hosts, "-W", str(target.endpoint))))
+    settings = [argument for name, value in options.items() for argument in ("-o", f"{name}={value}")]
+    port = str(target.endpoint.port)
+    return ("ssh", "-F", "none", *settings, "-p", port, "-l", target.user, *more, "--", target.endpoint.host)
 
 
 def _quoted(path: Path) -> str:
-    """Return a path as ssh's configuration has it: one word."""
+    """Quote *path* as a single value of an ssh option."""
     text = str(path).replace("\\", "\\\\").replace('"', '\\"')
     return f'"{_literal(text)}"'
 
 
 def _literal(text: str) -> str:
-    """Keep ssh from putting something in the place of a percent sign and a letter."""
+    """Escape percent signs, so that ssh does not expand them as tokens."""
     return text.replace("%", "%%")

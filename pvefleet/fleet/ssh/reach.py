@@ -1,7 +1,7 @@
-"""Finding a way to a node: its addresses one after the other with a short lead each, then the ways through other nodes.
+"""Connect to a node: try its addresses in order, each with a short head start, then the routes through other nodes.
 
-All attempts together have one deadline, and it is kept whatever they do: each runs in a thread of its own that is left
-behind when it is no longer wanted.
+All attempts share one deadline, which holds even if an attempt blocks: each runs in its own thread, and the thread is
+abandoned when it is no longer needed.
 """
 
 from __future__ import annotations
@@ -32,26 +32,28 @@ from pvefleet.fleet.ssh.known_hosts import KnownHosts
 T = TypeVar("T")
 
 LEAD = 0.5
-"""Seconds an address has for itself before the next one is tried as well."""
+"""Seconds for which an address is tried alone before the next address is tried as well."""
 
 LEAD_ACCEPTED = 2.0
-"""The same for one that took the connection and has not introduced itself: most often a busy sshd, and the next address
-would only give it a second login to serve. At most, that is: where there is less time, the last way needs its part."""
+"""The longest head start for an address that accepted the connection but has not sent its SSH banner.
+
+That is usually a busy sshd, and trying the next address would only give it a second login to serve.
+"""
 _PARTS = 3.5
-"""Into so many parts the time is divided, each of them the most that such an address has."""
+"""Such a head start is also limited to the timeout divided by this number, to leave time for the last route."""
 
 _TICK = 0.1
 
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """One way to a node's sshd.
+    """A network path to a node's sshd.
 
     Attributes:
-        endpoint: where the last hop connects to.
+        endpoint: the address that the last hop connects to.
         label: ``host:port`` or ``host:port via PEER``.
-        through: returns the connection whose far end connects on; None connects from here.
-        place: held while the attempt is under way; bounds what goes through one gateway at a time.
+        through: returns the connection to the jump host. None means a direct connection.
+        place: returns a context that is held during the attempt; it limits concurrent logins through one gateway.
     """
 
     endpoint: Endpoint
@@ -61,7 +63,7 @@ class Route:
 
 
 Work = Callable[[socket.socket | Channel, Endpoint, Progress], T]
-"""What to do with a stream to the sshd: log in, or only look at the host key. Closes the stream itself if it fails."""
+"""Uses a stream to sshd, to log in or only to fetch the host key. It must close the stream if it fails."""
 
 
 def log_in(
@@ -74,9 +76,9 @@ def log_in(
     channel_seconds: float,
     detours: Callable[[], Sequence[Route] | None] = lambda: None,
 ) -> tuple[NodeConnection, str]:
-    """Open a connection to *entry*, as :func:`race` finds a way; return it and the way's label.
+    """Log in to *entry* over the route that :func:`race` finds. Return the connection and the route's label.
 
-    *channel_seconds* is how long opening a command channel over it may take later.
+    *channel_seconds* is the timeout for opening a command channel on that connection later.
     """
 
     def find_route() -> tuple[NodeConnection, str]:
@@ -108,19 +110,21 @@ def race(
     *,
     detours: Callable[[], Sequence[Route] | None] = lambda: None,
 ) -> tuple[T, str]:
-    """Do *work* over the first of *routes* on which it succeeds; return its result and the label of the way it took.
+    """Run *work* over the first of *routes* on which it succeeds. Return its result and the label of that route.
 
-    An address gets a short lead before the next is tried beside it, a longer one if it took the connection; one that
-    fails frees the next at once, and one whose sshd has introduced itself holds the others back. One that is closed in
-    our face is tried once more: an sshd that is short of places (MaxStartups) closes some at random.
+    Each attempt gets a short head start before the next one begins, or a longer one if the TCP connection was accepted.
+    A failure starts the next attempt immediately. An attempt that has received the SSH banner holds back the others.
+    A route whose server closes the connection is retried once, because sshd drops connections at random when it
+    reaches MaxStartups.
 
     Args:
-        node: its name, for the error.
-        routes: best first.
-        detours: asked for more ways when *routes* are used up: some, an empty sequence (ask again) or None (no more).
+        node: the node's name, for errors and the debug log.
+        routes: in order of preference.
+        detours: called when *routes* are exhausted. Returns more routes, an empty sequence to be called again, or None
+            if there are no more.
 
     Raises:
-        Unreachable: no way led there in time, or one failed for a reason that no other way can change.
+        Unreachable: no route succeeded in time, or a route failed for a reason that applies to all routes.
     """
     if not deadline.left:
         raise unreachable(node, [("", OVERRUN[Stage.CONNECTING])])
@@ -129,27 +133,29 @@ def race(
     failures: dict[str, Failure | None] = {}
     finished: queue.SimpleQueue[_Attempt[T]] = queue.SimpleQueue()
     retried: list[Route] = []
-    hope = True
+    may_have_detours = True
     next_start = 0.0
-    lead = min(LEAD_ACCEPTED, deadline.left / _PARTS)
+    head_start = min(LEAD_ACCEPTED, deadline.left / _PARTS)
     try:
         while deadline.left:
             now = time.monotonic()
-            free = now >= next_start and not any(one.holds(now, lead) for one in running)
-            if free and hope and not waiting:
-                more = detours()
-                waiting.extend(more or ())
-                hope = more is not None and not more
-            if free and waiting:
+            may_start = now >= next_start and not any(attempt.holds(now, head_start) for attempt in running)
+            if may_start and may_have_detours and not waiting:
+                new_routes = detours()
+                waiting.extend(new_routes or ())
+                may_have_detours = new_routes is not None and not new_routes
+            if may_start and waiting:
                 attempt = _Attempt(waiting.popleft(), work, deadline, finished)
                 failures[attempt.route.label] = None
                 running.append(attempt)
                 attempt.start()
                 next_start = now + LEAD
-            if not (running or waiting or hope):
+            if not (running or waiting or may_have_detours):
                 break
             try:
-                ended = finished.get(timeout=min(deadline.left, _TICK if waiting or hope else deadline.left))
+                ended = finished.get(
+                    timeout=min(deadline.left, _TICK if waiting or may_have_detours else deadline.left)
+                )
             except queue.Empty:
                 continue
             running.remove(ended)
@@ -176,7 +182,7 @@ def race(
 
 
 class _Attempt(Generic[T]):
-    """One route being tried in a thread of its own."""
+    """A connection attempt over one route, which runs in its own thread."""
 
     def __init__(
         self, route: Route, work: Work[T], deadline: Deadline, finished: queue.SimpleQueue[_Attempt[T]]
@@ -202,12 +208,12 @@ class _Attempt(Generic[T]):
         log_action(node, f"connect {self.route.label}", result, self._started)
 
     def holds(self, now: float, lead: float) -> bool:
-        """Does it hold other ways back, *now* on the monotonic clock, beyond the lead that any has?"""
+        """Check whether this attempt delays other routes beyond the normal head start. *now* is monotonic time."""
         accepted = self.progress.stage >= Stage.GREETING and now - self._started < lead
         return self.progress.greeted or accepted
 
     def abandon(self) -> None:
-        """Nobody waits for it any more: whatever it has open, or opens yet, is hung up."""
+        """Give up the attempt: close its stream now, or as soon as it has been opened."""
         with self._lock:
             self._abandoned = True
             stream = self._stream

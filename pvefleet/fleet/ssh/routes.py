@@ -1,4 +1,4 @@
-"""What the nodes of one command share: gateways opened once, and the ways to a node that lead through another one."""
+"""Routes that the nodes of one command share: gateways, which are opened once, and routes through peer nodes."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ if TYPE_CHECKING:
     from pvefleet.fleet.ssh.node import SshNode
 
 _GATEWAY_PLACES = 8
-"""Logins at the same time through one gateway; sshd starts to turn connections away at 10 (MaxStartups)."""
+"""Maximum concurrent logins through one gateway. sshd starts to drop connections at 10 (MaxStartups)."""
 
 _SHARE = 0.9
-"""Of the time a node has to be reached, its gateway gets this much: then its failure is told, and not overtaken."""
+"""The gateway's share of a node's connection timeout, so that its failure is reported before the node times out."""
 
 _PEERS_USED = 2
 _DETOURS = 4
@@ -32,7 +32,7 @@ _PEERS_WOKEN = 3
 
 
 class Gateway:
-    """One jump host: logged in to once, when the first node behind it is wanted, and shared from then on."""
+    """A jump host. It is connected when the first node behind it is needed, and that connection is then shared."""
 
     def __init__(self, entry: GatewayEntry, identity: Identity | KeyFileError, known: KnownHosts) -> None:
         self.name = entry.name
@@ -44,16 +44,16 @@ class Gateway:
         self._opening: Future[NodeConnection] | None = None
 
     def transport(self, deadline: Deadline) -> Transport:
-        """Return the open connection; who comes while it is being opened waits for it and shares the outcome.
+        """Return the open connection. Callers that arrive while it is being opened wait and share the result.
 
-        That wait is a TimeoutError when *deadline* has passed.
+        A waiting caller gets a TimeoutError when *deadline* has passed.
         """
         with self._lock:
             opening = self._opening
-            mine = opening is None or (opening.done() and not _stands(opening))
-            if opening is None or mine:
+            must_open = opening is None or (opening.done() and not _stands(opening))
+            if opening is None or must_open:
                 opening = self._opening = Future()
-        if mine:
+        if must_open:
             try:
                 opening.set_result(self._log_in(Deadline.after(deadline.left * _SHARE)))
             except Exception as error:
@@ -62,7 +62,7 @@ class Gateway:
         return transport
 
     def close(self) -> None:
-        """Hang up. May be called twice."""
+        """Close the connection. This may be called twice."""
         with self._lock:
             opening, self._opening = self._opening, None
         if opening is not None and opening.done() and opening.exception() is None:
@@ -74,7 +74,7 @@ class Gateway:
 
 
 class RouteFinder:
-    """All ways to all nodes of one command."""
+    """Provides the routes to all nodes of one command."""
 
     def __init__(self, gateways: Sequence[Gateway]) -> None:
         self._gateways = {gateway.name: gateway for gateway in gateways}
@@ -83,21 +83,21 @@ class RouteFinder:
         self._in_use: set[str] = set()
 
     def lead_past(self, nodes: tuple[SshNode, ...], stones: tuple[SshNode, ...]) -> None:
-        """Let ways lead through *nodes*, and through *stones*, which are there for nothing else."""
+        """Allow routes through *nodes* and through *stones*, which serve only as jump hosts."""
         self._stones = stones
         self._peers = (*nodes, *stones)
         self._in_use = {node.name for node in nodes}
 
     def leave(self, node: SshNode) -> None:
-        """Take note that a node is closed; after the last one, close the stepping stones and gateways."""
+        """Record that *node* is closed. After the last node, close the jump nodes and gateways."""
         self._in_use.discard(node.name)
         if not self._in_use and node not in self._stones:
-            for stone in self._stones:
-                stone.close()
+            for jump_node in self._stones:
+                jump_node.close()
             self.close()
 
     def direct(self, entry: NodeEntry) -> tuple[Route, ...]:
-        """Return the ways to *entry* from here, or through its gateway if it has one."""
+        """Return the routes to the addresses of *entry*, through its gateway if it has one."""
         addresses = outer_addresses(entry)
         if not entry.gateway:
             return tuple(Route(address, str(address)) for address in addresses)
@@ -108,28 +108,28 @@ class RouteFinder:
         )
 
     def detours(self, entry: NodeEntry) -> tuple[Route, ...] | None:
-        """Return ways to *entry* through nodes of its cluster that are connected.
+        """Return routes to *entry* through connected nodes of its cluster.
 
-        Nothing, while a node that might serve is still being reached; None if none will.
+        Return an empty tuple while a possible jump node is still connecting, and None if no node can serve as one.
         """
         peers = [peer for peer in self._peers if peer.entry.cluster == entry.cluster and peer.name != entry.name]
         usable = [(peer.name, connection) for peer in peers if (connection := peer.standing) is not None]
         if usable:
-            ways = [
+            routes = [
                 Route(address, f"{address} via {name}", _through(connection))
                 for address in inner_addresses(entry)
                 for name, connection in usable[:_PEERS_USED]
             ]
-            return tuple(ways[:_DETOURS])
+            return tuple(routes[:_DETOURS])
         if any(peer.coming for peer in peers):
             return ()
-        woken = [peer for peer in peers if peer.untried][:_PEERS_WOKEN]
-        for peer in woken:
+        untried = [peer for peer in peers if peer.untried][:_PEERS_WOKEN]
+        for peer in untried:
             peer.wake()
-        return () if woken else None
+        return () if untried else None
 
     def close(self) -> None:
-        """Hang up on the gateways."""
+        """Close the connections to the gateways."""
         for gateway in self._gateways.values():
             gateway.close()
 

@@ -1,9 +1,9 @@
-"""Running one line on a node through Fabric: a runner that keeps bytes, waits on events and never blocks its caller.
+"""A Fabric runner that keeps output as bytes, waits on events and never blocks its caller beyond a deadline.
 
-Invoke's own runner decodes per chunk, joins its whole buffer for every chunk, polls, leaves the standard input
-open, takes a lost connection for a normal end and cannot give up on a peer that has frozen. This one keeps the
-interface, with a different inside: a thread opens the channel, sends the line and the input (all of which may block for
-ever), while the caller's thread collects the output under a deadline.
+Invoke's own runner decodes each chunk separately, joins its whole buffer for every chunk, polls, leaves standard input
+open, treats a lost connection as a normal exit and cannot give up on a frozen peer. This runner keeps the interface but
+replaces the implementation: a background thread opens the channel and sends the command and its input, all of which
+can block forever, while the caller's thread collects the output until a deadline.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ from pvefleet.fleet.ssh.wire import KILL_AFTER
 _CHUNK = 1 << 22
 _PACKET = 1 << 15
 _MARGIN = 1.0
-"""Seconds that the answer may be on its way after the node has killed a command."""
+"""Seconds allowed for the response to arrive after the node has killed a command."""
 _PROBE_SECONDS = 1.0
 _LATE = 0.2
-"""Seconds that paramiko's own time limit for opening a channel may be late; it looks ten times a second."""
+"""Seconds by which paramiko's timeout for opening a channel may be late. paramiko polls ten times a second."""
 _SETTLE = 0.2
-"""Seconds in which paramiko's thread is gone after a connection is lost: it closes the channels a moment before."""
+"""Seconds to wait for paramiko's thread to exit after a connection is lost. It closes the channels just before that."""
 
 
 class NotRunError(SSHException):
-    """No command channel could be had, or the node refused the command: nothing was run.
+    """No command channel could be opened, or the node refused the command. Nothing was run.
 
-    *refused*: the node answered and said no; otherwise it did not answer.
+    *refused* is True if the node explicitly refused, and False if it did not respond.
     """
 
     def __init__(self, message: str, *, refused: bool) -> None:
@@ -43,9 +43,9 @@ class NotRunError(SSHException):
 
 
 class LostError(SSHException):
-    """The connection ended after the command had been handed over and before all of its answer was here.
+    """The connection was lost after the command was sent and before its complete response had arrived.
 
-    *status* is its exit status, if that had come; the output is incomplete.
+    *status* is the exit status, if it was received. The output is incomplete.
     """
 
     def __init__(self, message: str, status: int | None) -> None:
@@ -54,11 +54,11 @@ class LostError(SSHException):
 
 
 class OverdueError(SSHException):
-    """The answer is not complete although the node should have ended the command by now.
+    """The response is still incomplete although the node should have stopped the command by now.
 
     Attributes:
-        status: its exit status, if that has come: then something it started keeps its output open.
-        alive: does the node's sshd still answer? If so, the command cannot be killed there.
+        status: the exit status, if it was received. In that case a child process keeps the output open.
+        alive: whether the node's sshd still responds. If so, the node cannot kill the command.
     """
 
     def __init__(self, message: str, status: int | None, *, alive: bool) -> None:
@@ -68,14 +68,14 @@ class OverdueError(SSHException):
 
 
 class FloodError(SSHException):
-    """The command prints more than anybody can use.
+    """The command exceeded the output limit.
 
-    Its channel is closed: there it ends with the next that it prints, or with its time.
+    Its channel is closed, so the command ends on the node at its next write or at its timeout.
     """
 
 
 class NodeResult(Result):  # type: ignore[misc]
-    """Fabric's result with the bytes as they came, and the seconds from handing the command over to its exit status."""
+    """Fabric's result with the raw output bytes, and the seconds from sending the command to its exit status."""
 
     def __init__(self, stdout_bytes: bytes, stderr_bytes: bytes, seconds: float, **kwargs: Any) -> None:
         super().__init__(**kwargs)
@@ -85,14 +85,14 @@ class NodeResult(Result):  # type: ignore[misc]
 
 
 class NodeRunner(Remote):  # type: ignore[misc]
-    """Fabric's remote runner. ``in_stream`` is a binary stream that is read to its end; ``timeout`` is the limit that
-    the node itself keeps: here a little more is allowed, for SIGKILL and the way back.
+    """A remote runner whose ``in_stream`` is a binary stream, which is read to its end.
 
-    Raises from ``run``: NotRunError, LostError, OverdueError, FloodError.
+    ``timeout`` is the timeout that the node enforces. The runner waits a little longer, to allow for SIGKILL and for
+    the response to arrive. ``run`` raises NotRunError, LostError, OverdueError or FloodError.
     """
 
     def start(self, command: str, shell: str, env: dict[str, Any], timeout: float | None = None) -> None:  # noqa: ARG002
-        """Hand *command* over to a thread that may block; see :class:`Feeder`."""
+        """Pass *command* to a background thread, because sending it may block; see :class:`Feeder`."""
         source: IO[bytes] | None = self.streams["in"]
         self._stdout: list[bytes] = []
         self._stderr: list[bytes] = []
@@ -103,24 +103,26 @@ class NodeRunner(Remote):  # type: ignore[misc]
         self._feeder.start()
 
     def start_timer(self, timeout: float) -> None:
-        """Nothing: waiting itself keeps the time."""
+        """Do nothing, because :meth:`wait` enforces the timeout."""
 
     def create_io_threads(self) -> tuple[dict[Any, Any], list[str], list[str]]:
-        """None: the caller's own thread reads both streams."""
+        """Create no threads, because the caller's thread reads both streams."""
         return {}, [], []
 
     def wait(self) -> None:
-        """Collect both streams until the far end has closed the channel."""
+        """Collect both streams until the node has closed the channel."""
         channel = self._channel()
         start = time.monotonic()
-        patience = start + float(self.opts["timeout"]) + _MARGIN
-        grace = patience + KILL_AFTER
+        deadline = start + float(self.opts["timeout"]) + _MARGIN
+        kill_deadline = deadline + KILL_AFTER
         complete = False
         while not complete:
             now = time.monotonic()
-            rung = now < grace and self._feeder.bell.wait((patience if now < patience else grace) - now)
+            signaled = now < kill_deadline and self._feeder.bell.wait(
+                (deadline if now < deadline else kill_deadline) - now
+            )
             status = _status(channel)
-            if not rung and (status is not None or now >= patience):
+            if not signaled and (status is not None or now >= deadline):
                 raise OverdueError("the command timed out", status, alive=status is not None or self._answers())
             complete = channel.closed
             self._drain(channel)
@@ -137,17 +139,17 @@ class NodeRunner(Remote):  # type: ignore[misc]
         raise NotRunError(f"cannot open an SSH channel: {feeder.failure or 'no response'}", refused=refused)
 
     def returncode(self) -> int:
-        """The exit status; there is one, or ``wait`` would have raised."""
+        """Return the exit status. It is available, because ``wait`` raises otherwise."""
         return int(self._channel().recv_exit_status())
 
     def generate_result(self, **kwargs: Any) -> NodeResult:
-        """Put the bytes into the result; the text is left to whoever wants it."""
+        """Return a result with the raw bytes. Decoding is left to the caller."""
         return NodeResult(
             b"".join(self._stdout), b"".join(self._stderr), self._seconds, connection=self.context, **kwargs
         )
 
     def stop(self) -> None:
-        """Close the channel, in a thread of its own if it is still open: that sends a message, which may block."""
+        """Close the channel if it is still open. That sends a message and may block, so it is done in a thread."""
         channel = self._feeder.call_off() if hasattr(self, "_feeder") else None
         if channel is not None and not channel.closed:
             threading.Thread(target=_close, args=(channel,), name="close-channel", daemon=True).start()
@@ -161,7 +163,7 @@ class NodeRunner(Remote):  # type: ignore[misc]
     def _keep(self, stream: list[bytes], data: bytes) -> None:
         self._room -= len(data)
         if self._room < 0:
-            # The error's traceback would keep it all.
+            # Free the output, which the exception's traceback would otherwise keep in memory.
             self._stdout.clear()
             self._stderr.clear()
             raise FloodError("the output limit was exceeded")
@@ -185,24 +187,26 @@ class NodeRunner(Remote):  # type: ignore[misc]
 
 
 class _Bell(threading.Event):
-    """Rung by paramiko whenever there is something to read on either stream, or nothing more to come."""
+    """An event that paramiko sets when either stream has data to read or has ended."""
 
     def clear(self) -> None:
-        """Ignored: paramiko says by it that one stream is drained, which says nothing about the other."""
+        """Do nothing. paramiko calls this when one stream is drained, but the other stream may still have data."""
 
     def wait(self, timeout: float | None = None) -> bool:
-        """Wait for the next ring; False if there is none within *timeout* seconds."""
+        """Wait until the event is set, then reset it. Return False if it is not set within *timeout* seconds."""
         rung = super().wait(timeout)
         super().clear()
         return rung
 
 
 class Feeder(threading.Thread):
-    """Opens a channel, sends the command line (none: a probe) and the standard input. Each may block for ever.
+    """A thread that opens a channel and sends the command line and standard input. Each of these can block forever.
+
+    With an empty command line, it only probes whether a channel can be opened.
 
     Attributes:
-        opened: set once there is a channel, or a failure instead.
-        failure: why there is none.
+        opened: set when the channel is open or opening it has failed.
+        failure: the exception, if opening the channel failed.
     """
 
     def __init__(self, transport: Transport, line: str, data: bytes, seconds: float) -> None:
@@ -219,15 +223,15 @@ class Feeder(threading.Thread):
         self._called_off = False
 
     def call_off(self) -> Channel | None:
-        """Return the channel over which the command is, or is being, handed over; if there is none yet, see to it that
-        there never will be: what was given up on must not run later.
+        """Return the channel on which the command is being sent or has been sent.
+
+        If there is no channel yet, cancel the command and return None: an abandoned command must not run later.
         """
         with self._lock:
             self._called_off = self._channel is None
             return self._channel
 
     def run(self) -> None:
-        """The thread's work."""
         try:
             channel = self._transport.open_session(timeout=self._seconds)
         except Exception as error:
@@ -240,7 +244,7 @@ class Feeder(threading.Thread):
             if not self._called_off:
                 self._channel = channel
         self.opened.set()
-        # Whatever goes wrong from here on shows on the channel, which the reading side judges.
+        # Later failures are visible on the channel, where the reading thread detects them.
         with suppress(SSHException, OSError, EOFError):
             if self._channel is None or not self._line:
                 channel.close()
@@ -250,7 +254,7 @@ class Feeder(threading.Thread):
             channel.shutdown_write()
 
     def _send(self, channel: Channel) -> None:
-        """Send all of the input; paramiko's own ``sendall`` copies the whole rest for every packet."""
+        """Send all input. paramiko's ``sendall`` is avoided, because it copies the remaining data for every packet."""
         sent, total = 0, len(self._data)
         while sent < total:
             part = channel.send(self._data[sent : sent + _PACKET])
@@ -265,5 +269,5 @@ def _close(channel: Channel) -> None:
 
 
 def _status(channel: Channel) -> int | None:
-    """The exit status, if the far end has sent one."""
+    """Return the exit status, or None if the node has not sent one."""
     return channel.exit_status if channel.exit_status >= 0 else None

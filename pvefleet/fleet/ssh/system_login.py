@@ -1,4 +1,4 @@
-"""Logging in by the system's ``ssh``: a master process for each node, which ends with ours however that ends."""
+"""Log in with the system's ``ssh``: one master process per node, which exits with pvefleet even if that is killed."""
 
 from __future__ import annotations
 
@@ -34,9 +34,9 @@ from pvefleet.fleet.ssh.known_hosts import HostKey
 from pvefleet.fleet.ssh.openssh import Stop, master_argv, stops
 
 _LEAD = 0.5
-"""Seconds an address has for itself before the next one is tried as well."""
+"""Seconds for which an address is tried alone before the next address is tried as well."""
 
-# Its standard input is a pipe from us: that ends also where we are killed.
+# The wrapper's standard input is a pipe from pvefleet, which also reaches end of file if pvefleet is killed.
 _HELD = 'folder=$1; shift; "$@" </dev/null & exec 2>/dev/null; read -r _; rm -rf "$folder"; kill 0'
 
 _STAGES = {
@@ -59,11 +59,14 @@ _SAID = {
     "Connection refused": CONNECTION_REFUSED,
     "Connection timed out": OVERRUN[Stage.CONNECTING],
 }
-"""What ssh says, and what that means."""
+"""Maps text in the error output of ssh to the failure that it indicates."""
 
 
 class Master:
-    """One ``ssh`` that logs in, and then carries the commands. *heard* is called when it is ready, or has given up."""
+    """An ``ssh`` master process that logs in and then carries the commands.
+
+    *heard* is called when the login has succeeded or failed.
+    """
 
     def __init__(self, way: Sequence[Stop], known_hosts: Path, heard: Callable[[Master], None]) -> None:
         self.via = str(way[-1].endpoint) + "".join(f" via {stop.name}" for stop in way[:-1])
@@ -72,30 +75,30 @@ class Master:
         self.started = time.monotonic()
         self.ended = threading.Event()
         self._said: deque[str] = deque(maxlen=40)
-        # The disk may be full.
-        folder = tempfile.mkdtemp(prefix="pvefleet-ssh.", dir="/run" if os.access("/run", os.W_OK) else None)
-        self.socket = Path(folder, "master")
-        argv = ("/bin/sh", "-c", _HELD, "pvefleet-ssh", folder, *master_argv(way, known_hosts, self.socket))
+        # Prefer /run, because the disk may be full.
+        directory = tempfile.mkdtemp(prefix="pvefleet-ssh.", dir="/run" if os.access("/run", os.W_OK) else None)
+        self.socket = Path(directory, "master")
+        argv = ("/bin/sh", "-c", _HELD, "pvefleet-ssh", directory, *master_argv(way, known_hosts, self.socket))
         self._process = subprocess.Popen(
             argv, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, start_new_session=True
         )
         threading.Thread(target=self._listen, args=(heard,), name=f"ssh-{way[-1].name}", daemon=True).start()
 
     def close(self) -> None:
-        """Hang up. May be called twice."""
+        """Close the connection. This may be called twice."""
         assert self._process.stdin is not None
         self._process.stdin.close()
 
     @property
     def failure(self) -> Failure:
-        """Why it has not logged in."""
+        """The reason why the login has not succeeded."""
         if not self.ended.is_set():
             return OVERRUN[self.stage]
         last = self._said[-1] if self._said else "ssh exited without a message"
         if self.stage is Stage.GATEWAY:
             return Failure(Reason.GATEWAY, f"cannot connect through the SSH gateway: {next(iter(self._said), last)}")
-        for words, failure in _SAID.items():
-            if any(words in line for line in self._said):
+        for pattern, failure in _SAID.items():
+            if any(pattern in line for line in self._said):
                 return failure
         if self.stage is Stage.RESOLVING:
             return Failure(Reason.NOT_TRIED, f"ssh failed before connecting: {last}")
@@ -106,8 +109,8 @@ class Master:
 
     def _listen(self, heard: Callable[[Master], None]) -> None:
         with self._process as process:
-            for line in (one.decode(errors="replace").strip() for one in process.stderr or ()):
-                self.stage = next((stage for words, stage in _STAGES.items() if line.startswith(words)), self.stage)
+            for line in (raw_line.decode(errors="replace").strip() for raw_line in process.stderr or ()):
+                self.stage = next((stage for prefix, stage in _STAGES.items() if line.startswith(prefix)), self.stage)
                 if line.startswith(_READY):
                     self.ready = True
                     heard(self)
@@ -119,22 +122,22 @@ class Master:
 
 
 def log_in(entry: NodeEntry, inventory: Inventory, seconds: float) -> Master:
-    """Return the master that first gets in at one of the node's addresses; raise Unreachable where none does."""
-    before = stops(entry.gateway, inventory, {}) if entry.gateway else ()
-    last = Stop(entry.name, entry.endpoint, entry.user, entry.identity, entry.host_keys)
-    waiting, end = deque(outer_addresses(entry)), time.monotonic() + seconds
+    """Return the first master that logs in at one of the node's addresses. Raise Unreachable if none does."""
+    jump_hosts = stops(entry.gateway, inventory, {}) if entry.gateway else ()
+    target = Stop(entry.name, entry.endpoint, entry.user, entry.identity, entry.host_keys)
+    waiting, deadline = deque(outer_addresses(entry)), time.monotonic() + seconds
     finished: queue.SimpleQueue[Master] = queue.SimpleQueue()
     tried: list[Master] = []
     running: list[Master] = []
     try:
-        while (waiting or running) and (left := end - time.monotonic()) > 0:
-            # An sshd that has introduced itself is the same one at every other address.
-            if waiting and all(one.stage is not Stage.LOGIN for one in running):
-                way = (*before, replace(last, endpoint=waiting.popleft()))
-                running.append(Master(way, inventory.known_hosts, finished.put))
+        while (waiting or running) and (remaining := deadline - time.monotonic()) > 0:
+            # Once an attempt is authenticating, the other addresses would only lead to the same sshd.
+            if waiting and all(master.stage is not Stage.LOGIN for master in running):
+                hops = (*jump_hosts, replace(target, endpoint=waiting.popleft()))
+                running.append(Master(hops, inventory.known_hosts, finished.put))
                 tried.append(running[-1])
             try:
-                master = finished.get(timeout=min(left, _LEAD))
+                master = finished.get(timeout=min(remaining, _LEAD))
             except queue.Empty:
                 continue
             running.remove(master)
@@ -144,27 +147,27 @@ def log_in(entry: NodeEntry, inventory: Inventory, seconds: float) -> Master:
                 return master
             if master.failure.reason in FINAL:
                 break
-        raise unreachable(entry.name, [(one.via, one.failure) for one in tried])
+        raise unreachable(entry.name, [(master.via, master.failure) for master in tried])
     except OSError as error:
         raise unreachable(entry.name, [("", Failure(Reason.NOT_TRIED, f"cannot start ssh: {error}"))]) from error
     finally:
-        for one in running:
-            result = "abandoned" if time.monotonic() < end else f"error: {one.failure.text}"
-            log_action(entry.name, f"connect {one.via}", result, one.started)
-            one.close()
+        for unfinished in running:
+            result = "abandoned" if time.monotonic() < deadline else f"error: {unfinished.failure.text}"
+            log_action(entry.name, f"connect {unfinished.via}", result, unfinished.started)
+            unfinished.close()
 
 
 def scan(entry: NodeEntry | GatewayEntry, seconds: float, pinned: Sequence[HostKey] = ()) -> HostKey:
     """Return a host key of *entry*: the key that its cluster knows, a *pinned* key, or the key that ssh prefers."""
-    place = entry.endpoint
-    argv = ("ssh-keyscan", "-T", str(ceil(seconds)), "-p", str(place.port), "--", place.host)
+    endpoint = entry.endpoint
+    argv = ("ssh-keyscan", "-T", str(ceil(seconds)), "-p", str(endpoint.port), "--", endpoint.host)
     lines = LocalNode(entry.name).run(argv, timeout=seconds + 2).text.splitlines()
-    shown = [words[1:] for words in map(str.split, lines) if len(words) == 3 and words[0] != "#"]
-    if not shown:
-        raise unreachable(entry.name, [(str(place), OVERRUN[Stage.CONNECTING])])
+    offered = [fields[1:] for fields in map(str.split, lines) if len(fields) == 3 and fields[0] != "#"]
+    if not offered:
+        raise unreachable(entry.name, [(str(endpoint), OVERRUN[Stage.CONNECTING])])
     known = entry.host_keys if isinstance(entry, NodeEntry) else ()
     pins = [[pin.type, pin.base64] for pin in pinned]
     kind, key = max(
-        shown, key=lambda words: (" ".join(words) in known, words in pins, words[0] == "ssh-ed25519", words)
+        offered, key=lambda fields: (" ".join(fields) in known, fields in pins, fields[0] == "ssh-ed25519", fields)
     )
     return HostKey(entry.name, kind, key)

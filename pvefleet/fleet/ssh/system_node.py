@@ -1,4 +1,4 @@
-"""A node reached by the system's ``ssh``: for the single file, which has no SSH library."""
+"""A node that is reached with the system's ``ssh``. The single file uses this, because it has no SSH library."""
 
 from __future__ import annotations
 
@@ -20,17 +20,17 @@ from pvefleet.fleet.ssh.system_login import Master, log_in
 from pvefleet.fleet.ssh.wire import BECOMES_ROOT, KILL_AFTER, SESSIONS, SUDO_SECONDS, request
 
 _MARGIN = 1.0
-"""Seconds that an answer may be on its way."""
+"""Seconds allowed for the response to arrive."""
 _OWN_FAILURE = 255
-# ssh ends with 255 for its own failures and for the command's: the mark alone proves that all has arrived.
+# ssh exits with 255 for its own failures, but so may the command. Only the marker proves that the output is complete.
 _MARKED = 'mark=$1; shift; "$@"; printf "%s%s." "$mark" $?'
 _REFUSED = re.compile(r"session request failed: (.*\w)")
 
 
 class SystemSshNode:
-    """One node, connected to when the first command is run, and held open until closed.
+    """A node that connects when its first command is run and stays connected until it is closed.
 
-    It behaves as :class:`~pvefleet.fleet.ssh.node.SshNode` does, but goes through no other node.
+    It behaves like :class:`~pvefleet.fleet.ssh.node.SshNode`, but never connects through another node.
     """
 
     def __init__(self, entry: NodeEntry, inventory: Inventory, connect_seconds: float, *, sudo: bool = True) -> None:
@@ -46,12 +46,12 @@ class SystemSshNode:
 
     @property
     def standing(self) -> Master | None:
-        """Its connection, if it is open right now."""
+        """The connection if it is currently open, else None."""
         master = self._master
         return master if master and not master.ended.is_set() else None
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
-        """Run *argv* there; see :meth:`pvefleet.core.node.Node.run`."""
+        """Run *argv* on the node; see :meth:`pvefleet.core.node.Node.run`."""
         command = Unanswered(self.name, PurePosixPath(argv[0]).name, timeout)
         master = self._connected(command)
         return run_logged(self.name, argv, lambda: self._run(master, command, argv, stdin))
@@ -65,7 +65,7 @@ class SystemSshNode:
             self._sessions.release()
 
     def close(self) -> None:
-        """Hang up. Never raises; may be called twice; the next command connects anew."""
+        """Close the connection. This never raises and may be called twice. The next command reconnects."""
         if master := self._master:
             self._drop(master)
 
@@ -75,8 +75,8 @@ class SystemSshNode:
         master.close()
 
     def _connected(self, command: Unanswered) -> Master:
-        """Return the open connection. One caller opens it; who waits for that shares the outcome."""
-        before = self._failure
+        """Return the open connection. One caller opens it, and callers that wait for it share the result."""
+        previous_failure = self._failure
         with self._opening:
             if master := self.standing:
                 return master
@@ -84,7 +84,7 @@ class SystemSshNode:
                 self.close()
                 log_action(self.name, f"reuse route {self.via}", "error: the connection was lost", time.monotonic())
                 raise command.lost_before()
-            if self._failure and self._failure is not before:
+            if self._failure and self._failure is not previous_failure:
                 raise self._failure
             try:
                 self._master = master = call_logged(
@@ -98,45 +98,48 @@ class SystemSshNode:
                 raise
             self.via, self._by_sudo = master.via, False
             if self._may_sudo:
-                asked = Unanswered(self.name, "sudo", SUDO_SECONDS)
-                answer = call_logged(
+                sudo_command = Unanswered(self.name, "sudo", SUDO_SECONDS)
+                sudo_result = call_logged(
                     self.name,
                     "check sudo",
-                    lambda: self._answer(master, asked, BECOMES_ROOT, b""),
+                    lambda: self._answer(master, sudo_command, BECOMES_ROOT, b""),
                     lambda result: f"exit {result.exit}",
                 )
-                self._by_sudo = answer.exit == 0
+                self._by_sudo = sudo_result.exit == 0
             return master
 
     def _answer(self, master: Master, command: Unanswered, argv: tuple[str, ...], stdin: bytes) -> CommandResult:
-        prepared, began = request(argv, command.seconds, sudo=self._by_sudo), time.monotonic()
+        prepared, started = request(argv, command.seconds, sudo=self._by_sudo), time.monotonic()
         marked = shlex.join(("/bin/sh", "-c", _MARKED, "pvefleet", prepared.mark.decode()))
-        end, limit = re.compile(re.escape(prepared.mark) + rb"(\d+)\."), began + command.seconds + _MARGIN
+        end_marker, deadline = re.compile(re.escape(prepared.mark) + rb"(\d+)\."), started + command.seconds + _MARGIN
         try:
             child = Child(through_argv(master.socket, f"{marked} {prepared.line}"), stdin)
         except OSError as error:
             raise command.no_session(f"cannot start ssh: {error.strerror}") from error
         try:
-            if not (child.ends_by(limit) or (not end.search(child.printed) and child.ends_by(limit + KILL_AFTER))):
+            if not (
+                child.ends_by(deadline)
+                or (not end_marker.search(child.printed) and child.ends_by(deadline + KILL_AFTER))
+            ):
                 if child.floods:
                     raise printed_too_much(self.name, command.program)
-                found = end.search(child.printed)
-                raise command.kept_open(int(found[1])) if found else self._overdue(master, command)
-            said = child.result()
+                match = end_marker.search(child.printed)
+                raise command.kept_open(int(match[1])) if match else self._overdue(master, command)
+            ssh_result = child.result()
         finally:
             child.abandon()
-        if (found := end.search(said.stdout)) is None:
-            raise self._broken_off(master, command, said)
-        stdout = said.stdout[: found.start()] + said.stdout[found.end() :]
-        result = prepared.result(int(found[1]), stdout, said.stderr, time.monotonic() - began)
+        if (match := end_marker.search(ssh_result.stdout)) is None:
+            raise self._broken_off(master, command, ssh_result)
+        stdout = ssh_result.stdout[: match.start()] + ssh_result.stdout[match.end() :]
+        result = prepared.result(int(match[1]), stdout, ssh_result.stderr, time.monotonic() - started)
         if result is None:
             raise command.stopped()
         return result
 
     def _overdue(self, master: Master, command: Unanswered) -> NodeError:
-        """Tell a command that cannot be killed from a node that has frozen."""
+        """Return the error for an overdue command: either it cannot be killed, or the node has frozen."""
         with suppress(OSError):
-            # An sshd that lives says no to this at once, whatever its shells wait for.
+            # A responsive sshd rejects this unknown subsystem immediately, even if its shells are blocked.
             probe = Child(through_argv(master.socket, "pvefleet-probe", "-s"), b"")
             try:
                 if probe.ends_by(time.monotonic() + _MARGIN) and not master.ended.is_set():

@@ -1,4 +1,4 @@
-"""What ``ssh`` would do for a host by its user's own settings: ``ssh -G`` tells it, and connects to nobody."""
+"""Read the user's ssh settings for a host with ``ssh -G``, which does not connect."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from pvefleet.fleet.local import LocalNode
 _SECONDS = 5.0
 _TOKEN = re.compile(r"%(.)")
 _UNTOLD = 0
-"""No port: none can have this number."""
+"""Marks an unspecified port; 0 is not a valid port number."""
 
 
 @dataclass(frozen=True, slots=True)
 class Typed:
-    """``[USER@]HOST[:PORT]`` as somebody has typed it; what was left out is empty, or 0."""
+    """A parsed ``[USER@]HOST[:PORT]``. An omitted user is empty, and an omitted port is 0."""
 
     host: str
     port: int = _UNTOLD
@@ -29,13 +29,14 @@ class Typed:
 
 @dataclass(frozen=True, slots=True)
 class SshSettings:
-    """How ``ssh`` would log in.
+    """The settings with which ``ssh`` would log in.
 
     Attributes:
-        endpoint: where.
-        user: the login name, and whether the settings name it: else it is that of whoever runs this.
-        identity: the private key that the settings name, the first that exists; None where they name none.
-        jump: the machine on the way, or None.
+        endpoint: the host and port.
+        user: the login name.
+        names_user: whether the user was specified. Otherwise *user* is the name of the local user.
+        identity: the first configured private key that exists, or None.
+        jump: the jump host, or None.
     """
 
     endpoint: Endpoint
@@ -46,59 +47,63 @@ class SshSettings:
 
 
 def typed_login(text: str) -> Typed:
-    """Read ``[USER@]HOST[:PORT]``.
+    """Parse ``[USER@]HOST[:PORT]``.
 
     Raises:
-        UsageError: it is none.
+        UsageError: *text* does not have this form.
     """
-    user, _, place = text.rpartition("@")
+    user, _, address = text.rpartition("@")
     try:
-        endpoint = parse_endpoint(place, _UNTOLD)
+        endpoint = parse_endpoint(address, _UNTOLD)
     except ValueError as error:
         raise UsageError(f"{text!r}: {error}", hint="use HOST, HOST:PORT or [IPv6]:PORT") from error
     return Typed(endpoint.host, endpoint.port, user)
 
 
 def ssh_settings(login: Typed, variables: Mapping[str, str], *, past_jump: bool = False) -> SshSettings:
-    """Return how ``ssh`` would log in there; without an ``ssh`` on this machine, as without any settings.
+    """Return the settings that ``ssh`` would use for *login*, or the defaults if ``ssh`` is not installed.
 
     Args:
-        variables: the environment.
-        past_jump: is the way there known already? Then what the settings say of one does not matter.
+        variables: the environment variables.
+        past_jump: ignore any configured jump host, because the route is already known.
 
     Raises:
-        UsageError: by a way that we do not take.
+        UsageError: the configuration uses a kind of route that pvefleet does not support.
     """
-    said, usual = _settings(login, variables), _settings(login, variables, "-F", "none")
-    user = login.user or said.get("user", [""])[0]
-    port = login.port or int(said.get("port", ["22"])[0])
-    host = said.get("hostname", [login.host])[0]
-    named = said.get("identityfile", []) if said.get("identityfile") != usual.get("identityfile") else []
-    known = {"%": "%", "d": str(Path("~").expanduser()), "h": host, "n": login.host, "p": str(port), "r": user}
-    files = [Path(_TOKEN.sub(lambda one: known.get(one[1], one[0]), text)).expanduser() for text in named]
+    settings, defaults = _settings(login, variables), _settings(login, variables, "-F", "none")
+    user = login.user or settings.get("user", [""])[0]
+    port = login.port or int(settings.get("port", ["22"])[0])
+    host = settings.get("hostname", [login.host])[0]
+    identity_files = (
+        settings.get("identityfile", []) if settings.get("identityfile") != defaults.get("identityfile") else []
+    )
+    tokens = {"%": "%", "d": str(Path("~").expanduser()), "h": host, "n": login.host, "p": str(port), "r": user}
+    files = [
+        Path(_TOKEN.sub(lambda match: tokens.get(match[1], match[0]), text)).expanduser() for text in identity_files
+    ]
     return SshSettings(
         endpoint=Endpoint(host, port),
         user=user,
-        names_user=bool(login.user) or said.get("user") != usual.get("user"),
+        names_user=bool(login.user) or settings.get("user") != defaults.get("user"),
         identity=next((file for file in files if file.is_file()), None),
-        jump=None if past_jump else _jump(login.host, said),
+        jump=None if past_jump else _jump(login.host, settings),
     )
 
 
 def _settings(login: Typed, variables: Mapping[str, str], *options: str) -> dict[str, list[str]]:
-    """Return every setting with its values in their order."""
-    who = ("-l", login.user) if login.user else ()
+    """Return the values of each ssh option, in order."""
+    user_option = ("-l", login.user) if login.user else ()
     try:
-        told = LocalNode("this workstation", dict(variables)).run(
-            ("ssh", "-T", *options, *who, "-G", "--", login.host), timeout=_SECONDS
+        result = LocalNode("this workstation", dict(variables)).run(
+            ("ssh", "-T", *options, *user_option, "-G", "--", login.host), timeout=_SECONDS
         )
     except NodeError:
         return {}
-    if told.exit == 255:
-        said = told.error_text.strip().splitlines() or ["no error message"]
-        raise UsageError(f"ssh rejected its configuration for {login.host}: {said[0]}", hint="correct ~/.ssh/config")
+    if result.exit == 255:
+        errors = result.error_text.strip().splitlines() or ["no error message"]
+        raise UsageError(f"ssh rejected its configuration for {login.host}: {errors[0]}", hint="correct ~/.ssh/config")
     settings: dict[str, list[str]] = {}
-    for line in told.text.splitlines() if told.exit == 0 else ():
+    for line in result.text.splitlines() if result.exit == 0 else ():
         key, _, value = line.partition(" ")
         settings.setdefault(key, []).append(value)
     return settings

@@ -1,4 +1,4 @@
-"""The way to a node that works now, for a program that makes a connection of its own."""
+"""Find a working route to a node, for a program that opens its own connection."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ def way_to(
     passphrase: Callable[[Path], str | None],
     seconds: float,
 ) -> tuple[Stop, ...]:
-    """Log in on *entry* as for any command, past *peers* if need be, and return the way that this took.
+    """Log in to *entry* as for any command, through *peers* if necessary, and return the hops of the route used.
 
-    Where the program will ask for the key's passphrase, nobody is asked here as well: then it is the way on which the
-    node shows its host key within so many *seconds*.
+    If the program will prompt for the key's passphrase, avoid a second prompt: return the route on which the node
+    presents its host key within *seconds*, without logging in.
 
     Raises:
-        NodeError: no way leads there, or the login is refused.
+        NodeError: no route works, or the login is rejected.
     """
     if not entry.gateway and _is_locked(entry.identity):
         vias = {entry.name: seek(entry, seconds=seconds)[1]}
@@ -45,7 +45,7 @@ def way_to(
 
 
 def _is_locked(identity: Path | None) -> bool:
-    """Does this private key need a passphrase, and the agent not hold it?"""
-    asked: list[Path] = []
-    Keyring(asked.append).identity(identity)
-    return bool(asked)
+    """Check whether the private key needs a passphrase and is not loaded in ssh-agent."""
+    prompted_for: list[Path] = []
+    Keyring(prompted_for.append).identity(identity)
+    return bool(prompted_for)
