@@ -1,4 +1,4 @@
-"""What a black box keeps of one look at the cluster, and who gets it."""
+"""Decide what a black box records about the cluster, and which nodes store it."""
 
 from __future__ import annotations
 
@@ -16,42 +16,44 @@ SECTIONS = (
     *(Section.GUESTS, Section.GUEST_CONFIGS, Section.HA, Section.REPLICATION, Section.CERTIFICATES),
     Section.ZFS,
 )
-"""Left out is what wakes storages, searches journals, or starts Proxmox VE's perl."""
+"""The recorded sections. Those that activate storages, search system logs or start Proxmox VE's Perl are excluded."""
 
 
 def keepers(facts: ClusterFacts) -> tuple[str, ...]:
-    """Return the nodes that keep a box of this cluster."""
+    """Return the nodes that have the agent and keep a black box of this cluster."""
     return tuple(
-        one.name for one in facts.responding_nodes if one.agent and not in_another(one.fingerprint, facts.fingerprint)
+        node.name
+        for node in facts.responding_nodes
+        if node.agent and not in_another(node.fingerprint, facts.fingerprint)
     )
 
 
 def turns(keepers: Sequence[str], writer: str) -> dict[str, int]:
-    """Return how many others come before each of them in writing the next box. Whoever has written this one is last."""
+    """Return each node's position in the order for writing the next recording. *writer* wrote this one and is last."""
     first = keepers.index(writer) + 1 if writer in keepers else 0
-    return {name: (at - first) % len(keepers) for at, name in enumerate(keepers)}
+    return {name: (index - first) % len(keepers) for index, name in enumerate(keepers)}
 
 
 def well_read(facts: ClusterFacts) -> Iterator[LastSeen]:
-    """Yield the gist of each node that has told of all its guests; of the others the box keeps what it has."""
+    """Yield a summary of each node whose guests were all read. For other nodes, the black box keeps the old summary."""
     for node in facts.responding_nodes:
-        here, machine = node.guests_here.value if node.guests_here else None, node.machine.value
-        copies = _copies(node)
-        if here is None or machine is None or copies is None:
+        local_guests, machine = node.guests_here.value if node.guests_here else None, node.machine.value
+        replicas = _copies(node)
+        if local_guests is None or machine is None or replicas is None:
             continue
         guests = (
-            LastGuest(one.vmid, one.name or "", one.status, tuple(copies[one.vmid]))
-            for one in (*here.vms, *here.containers)
+            LastGuest(guest.vmid, guest.name or "", guest.status, tuple(replicas[guest.vmid]))
+            for guest in (*local_guests.vms, *local_guests.containers)
         )
         yield LastSeen(node.pve_name, machine.clock, node.fingerprint.text, tuple(guests))
 
 
 def _copies(node: NodeFacts) -> dict[int, list[LastCopy]] | None:
-    said = node.replication
-    if said is None or said.jobs.value is None or said.states.kind is ProblemKind.TIMED_OUT:
+    replication = node.replication
+    if replication is None or replication.jobs.value is None or replication.states.kind is ProblemKind.TIMED_OUT:
         return None
-    synced = {(one.guest, one.target): one.last_sync for one in said.states.value or ()}
-    found = defaultdict(list)
-    for job in said.jobs.value.jobs:
-        found[job.guest].append(LastCopy(job.id, job.target, synced.get((job.guest, job.target), 0)))
-    return found
+    synced = {(state.guest, state.target): state.last_sync for state in replication.states.value or ()}
+    replicas = defaultdict(list)
+    for job in replication.jobs.value.jobs:
+        replicas[job.guest].append(LastCopy(job.id, job.target, synced.get((job.guest, job.target), 0)))
+    return replicas

@@ -1,6 +1,7 @@
-"""``node.install`` and ``node.uninstall``: look, plan, ask, and change each node wholly or not at all.
+"""``node.install`` and ``node.uninstall``: inspect, plan, confirm, then change each node completely or not at all.
 
-They are no runs: they need neither quorum nor the other nodes, leave no journal, and begun anew do what is left.
+These commands are not runs: they need neither quorum nor the other nodes, and write no run journal. Repeating a command
+completes the remaining work.
 """
 
 from __future__ import annotations
@@ -31,24 +32,24 @@ _COPY_SECONDS = 300.0
 _PYTHON = (3, 11)
 
 Found = Mapping[str, str]
-"""What :data:`installation.LOOK` says of a node, by the first word of each line."""
+"""The output of :data:`installation.LOOK` for one node, keyed by the first word of each line."""
 
 
 def install(fleet: Fleet, *, file: str, plan: bool, yes: bool) -> AgentReport:
-    """Give the targets the single file, the timer and the keys of the other nodes' root; then fill their boxes."""
-    given = single_file.read(typed_path(file)) if file else b""
-    found = _look(fleet)
-    rows = tuple(_to_install(entry.name, found[entry.name]) for entry in fleet.targets)
+    """Install the single file, the timer and the other nodes' root keys on the targets, then write the black boxes."""
+    bundle = single_file.read(typed_path(file)) if file else b""
+    installations = _look(fleet)
+    rows = tuple(_to_install(entry.name, installations[entry.name]) for entry in fleet.targets)
     report = AgentReport(fleet.cluster, "install the agent", rows)
     task = f"{PROGRAM} node.install --file {shlex.quote(file)}" if file else f"{PROGRAM} node.install"
     if not (names := _agreed(fleet, report, plan=plan, yes=yes)):
         return _with(report, (), task)
     keys = {
-        entry.name: f"{found[entry.name]['key']} {KEY_MARK}{entry.pve_name}"
+        entry.name: f"{installations[entry.name]['key']} {KEY_MARK}{entry.pve_name}"
         for entry in fleet.entries
-        if "key" in found[entry.name]
+        if "key" in installations[entry.name]
     }
-    work = partial(_install, fleet, given or single_file.ours(), keys, found)
+    work = partial(_install, fleet, bundle or single_file.ours(), keys, installations)
     done = on_each(fleet, names, work, _COPY_SECONDS + 5 * _SECONDS)
     if installed := {row.node for row in done if row.state is AgentState.DONE}:
         done += tuple(row for row in record(fleet).nodes if row.state is AgentState.FAILED and row.node in installed)
@@ -56,9 +57,9 @@ def install(fleet: Fleet, *, file: str, plan: bool, yes: bool) -> AgentReport:
 
 
 def uninstall(fleet: Fleet, *, plan: bool, yes: bool) -> AgentReport:
-    """Take away all that ``node.install`` has put on the targets, and their black boxes."""
-    found = _look(fleet)
-    rows = tuple(_to_remove(entry.name, found[entry.name]) for entry in fleet.targets)
+    """Remove everything that ``node.install`` put on the targets, and their black boxes."""
+    installations = _look(fleet)
+    rows = tuple(_to_remove(entry.name, installations[entry.name]) for entry in fleet.targets)
     report = AgentReport(fleet.cluster, "remove the agent", rows)
     if not (names := _agreed(fleet, report, plan=plan, yes=yes)):
         return _with(report, (), f"{PROGRAM} node.uninstall")
@@ -66,30 +67,33 @@ def uninstall(fleet: Fleet, *, plan: bool, yes: bool) -> AgentReport:
 
 
 def _look(fleet: Fleet) -> dict[str, Found]:
-    def look(node: Node) -> Found:
-        said = script(node, installation.LOOK, timeout=_SECONDS)
-        return dict(line.partition(" ")[::2] for line in said.text.splitlines())
+    def inspect(node: Node) -> Found:
+        result = script(node, installation.LOOK, timeout=_SECONDS)
+        return dict(line.partition(" ")[::2] for line in result.text.splitlines())
 
-    outcomes = fleet.fan_out(look, nodes=fleet.nodes, seconds=_SECONDS)
-    return {one.node: {"refused": str(one.error)} if one.value is None else one.value for one in outcomes}
+    outcomes = fleet.fan_out(inspect, nodes=fleet.nodes, seconds=_SECONDS)
+    return {
+        outcome.node: {"refused": str(outcome.error)} if outcome.value is None else outcome.value
+        for outcome in outcomes
+    }
 
 
 def _to_install(name: str, found: Found) -> AgentRow:
     python = tuple(map(int, found.get("python", "").split()))
     if "refused" in found:
-        why = found["refused"]
+        refusal = found["refused"]
     elif not python:
-        why = f"python3 is not installed. Run on {name}: apt install python3"
+        refusal = f"python3 is not installed. Run on {name}: apt install python3"
     elif python < _PYTHON:
-        why = f"{name} has Python {python[0]}.{python[1]}, but pvefleet requires 3.11 (Proxmox VE 8) or newer"
+        refusal = f"{name} has Python {python[0]}.{python[1]}, but pvefleet requires 3.11 (Proxmox VE 8) or newer"
     elif "key" not in found:
-        why = f"root has no SSH key. Run on {name}: pvecm updatecerts"
+        refusal = f"root has no SSH key. Run on {name}: pvecm updatecerts"
     else:
-        instead = f" (replacing version {found['version']})" if "version" in found else ""
+        replacing = f" (replacing version {found['version']})" if "version" in found else ""
         keys = f"the root SSH keys of the cluster nodes in {local_key.KEYS_DIR}"
-        note = f"install {installation.PROGRAM}{instead}, the black box timer, and {keys}"
+        note = f"install {installation.PROGRAM}{replacing}, the black box timer, and {keys}"
         return AgentRow(name, AgentState.WOULD, note)
-    return AgentRow(name, AgentState.REFUSED, why)
+    return AgentRow(name, AgentState.REFUSED, refusal)
 
 
 def _to_remove(name: str, found: Found) -> AgentRow:
@@ -102,7 +106,7 @@ def _to_remove(name: str, found: Found) -> AgentRow:
 
 
 def _agreed(fleet: Fleet, report: AgentReport, *, plan: bool, yes: bool) -> list[str]:
-    """Return the nodes that are to be changed now, once the operator agrees."""
+    """Ask for confirmation and return the nodes to change. With *plan*, return no nodes."""
     names = [] if plan else [row.node for row in report.nodes if row.state is AgentState.WOULD]
     if names:
         present_plan(report, view_of)
@@ -112,8 +116,8 @@ def _agreed(fleet: Fleet, report: AgentReport, *, plan: bool, yes: bool) -> list
 
 def _with(plan: AgentReport, results: Sequence[AgentRow], task: str) -> AgentReport:
     rows = tuple({row.node: row for row in (*plan.nodes, *results)}.values())
-    left = [row.node for row in rows if row.state not in (AgentState.DONE, AgentState.ALREADY)]
-    return replace(plan, nodes=rows, next_command=f"{task} {' '.join(left)}" if left else "")
+    remaining = [row.node for row in rows if row.state not in (AgentState.DONE, AgentState.ALREADY)]
+    return replace(plan, nodes=rows, next_command=f"{task} {' '.join(remaining)}" if remaining else "")
 
 
 def _install(fleet: Fleet, program: bytes, keys: Mapping[str, str], found: Mapping[str, Found], node: Node) -> AgentRow:
@@ -121,27 +125,27 @@ def _install(fleet: Fleet, program: bytes, keys: Mapping[str, str], found: Mappi
     staged = node.run(argv, timeout=_COPY_SECONDS, stdin=program)
     if staged.exit:
         return AgentRow(node.name, AgentState.REFUSED, f"nothing was installed: {reason(staged)}")
-    entry = next(one for one in fleet.entries if one.name == node.name)
-    why = _read_keys_locally(node, keys[node.name], partial(fleet.connect_again, entry))
-    if not why and (said := script(node, installation.COMMIT, *keys.values(), timeout=_SECONDS)).exit:
-        why = reason(said)
-    if not why:
+    entry = next(entry for entry in fleet.entries if entry.name == node.name)
+    failure = _read_keys_locally(node, keys[node.name], partial(fleet.connect_again, entry))
+    if not failure and (committed := script(node, installation.COMMIT, *keys.values(), timeout=_SECONDS)).exit:
+        failure = reason(committed)
+    if not failure:
         return AgentRow(
             node.name, AgentState.DONE, f"installed version {staged.text.strip()} as {installation.PROGRAM}"
         )
     script(node, installation.DISCARD if "traces" in found[node.name] else installation.REMOVE, timeout=_SECONDS)
-    return AgentRow(node.name, AgentState.FAILED, f"cannot install the agent: {why}")
+    return AgentRow(node.name, AgentState.FAILED, f"cannot install the agent: {failure}")
 
 
 def _read_keys_locally(node: Node, key: str, login_again: Callable[[], Node]) -> str:
-    """Do what ``node.prepare`` does; return why that has failed, or nothing."""
+    """Prepare *node* as ``node.prepare`` does. Return the reason for a failure, or an empty string."""
     files = local_key.look(node, user="root", key=key)
     row = local_key.prepare(node, files, user="root", key=key, login_again=login_again)
     return "" if row.state in (PrepareState.PREPARED, PrepareState.ALREADY) else row.note
 
 
 def _remove(node: Node) -> AgentRow:
-    said = script(node, installation.REMOVE, timeout=_SECONDS)
-    if said.exit:
-        return AgentRow(node.name, AgentState.FAILED, reason(said))
+    result = script(node, installation.REMOVE, timeout=_SECONDS)
+    if result.exit:
+        return AgentRow(node.name, AgentState.FAILED, reason(result))
     return AgentRow(node.name, AgentState.DONE, "removed the agent")

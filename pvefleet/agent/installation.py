@@ -1,4 +1,4 @@
-"""The files of the agent on a node, and the shell texts that put them there and take them away."""
+"""The agent's files on a node, and the shell scripts that install and remove them."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ WantedBy=timers.target
 
 _ONLY_MEMBERS = f"""\
 only_members() {{
-  # Of the lines on standard input, all but our keys of nodes that corosync.conf does not list.
+  # Copy standard input, except for the pvefleet keys of nodes that corosync.conf does not list.
   own=$(uname -n)
   listed=" ${{own%%.*}} $(sed -n 's/^[[:space:]]*name: *\\([^. ]*\\).*/\\1/p' {_CONF} 2>/dev/null | xargs) "
   while IFS= read -r line || [ -n "$line" ]; do
@@ -54,11 +54,11 @@ only_members() {{
 """
 
 IF_DUE = f"""\
-# Kept by pvefleet. One node reads the cluster for all; each of the others waits its turn, in case that one does not.
+# Managed by pvefleet. One node records the cluster for all nodes. The others wait their turn in case it fails.
 umask 077
 cd {FOLDER} || exit
 {_ONLY_MEMBERS}\
-# A node that has left loses its key here; not by a file that somebody has broken.
+# Remove the keys of nodes that have left the cluster, but only if corosync.conf is valid.
 if [ {_CONF} -nt {_KEYS} ] && corosync -t >/dev/null 2>&1; then
   only_members <{_KEYS} >{_KEYS}.due && sync {_KEYS}.due && mv {_KEYS}.due {_KEYS}
 fi
@@ -91,7 +91,7 @@ DISCARD = f"""\
 for file in {_ALL} {_KEYS}; do rm -f "$file.new"; done
 rmdir {FOLDER} {BASE} 2>/dev/null || true
 """
-"""Takes away what was staged."""
+"""Removes the staged files."""
 
 STAGE = f"""\
 set -eu
@@ -111,13 +111,13 @@ for file in {_ALL}; do sync "$file.new"; done
 trap - EXIT
 echo "$2"
 """
-"""Writes all files beside their places, and sees the program run. That is its input, the SHA-256 its argument."""
+"""Stages all files as ``*.new`` and checks that the program runs. The program is its input, and $1 its SHA-256."""
 
 COMMIT = f"""\
 set -eu
 umask 077
 {_ONLY_MEMBERS}\
-# Each node has one key: the newest. That of a node which is away stays.
+# Keep the newest key of each node. An offline node keeps its existing key.
 {{ printf '%s\\n' "$@"; cat {_KEYS}; }} | awk '$NF !~ /^{KEY_MARK}/ || !had[$NF]++' | only_members >{_KEYS}.new
 sync {_KEYS}.new
 for file in {_KEYS} {_ALL}; do mv -T "$file.new" "$file"; done
@@ -125,7 +125,7 @@ systemctl daemon-reload
 systemctl enable --quiet --now {UNIT}.timer
 systemctl is-active --quiet {UNIT}.timer
 """
-"""Puts what was staged in its place. The arguments are the lines of the nodes' keys."""
+"""Moves the staged files into place. The arguments are the authorized_keys lines of the nodes."""
 
 REMOVE = f"""\
 set -eu
@@ -137,7 +137,7 @@ if grep -qs ' {KEY_MARK}' {_KEYS}; then
   sed -i '/ {KEY_MARK}/d' {_KEYS}
   [ -s {_KEYS} ] || rm {_KEYS}
   rm -f {_KEYS}.new {_KEYS}.due
-  # The keys that node.prepare has put there stay, and so does what has sshd read them.
+  # Keep any keys that node.prepare installed, and the sshd setting that enables them.
   if rmdir {KEYS_DIR} 2>/dev/null; then rm -f {DROP_IN}; sshd -t && systemctl reload ssh; fi
 fi
 rm -rf {_ALL} {FOLDER} {BASE}/operator/names

@@ -1,4 +1,4 @@
-"""``node.record``: one look at the cluster goes into the black box of every node that has the agent."""
+"""``node.record``: poll the cluster once and store the recording in the black box of every node that has the agent."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ except (OSError, ValueError) as error:
 
 
 def record(fleet: Fleet) -> AgentReport:
-    """Read the cluster, and hand that to the nodes that keep a black box."""
-    look, facts = fleet.look(*checks.SECTIONS)
+    """Poll the cluster and send the recording to the nodes that keep a black box."""
+    raw, facts = fleet.look(*checks.SECTIONS)
     if not facts.responding_nodes and (error := facts.nodes[0].error):
         raise error
     keepers = checks.keepers(facts)
@@ -41,20 +41,25 @@ def record(fleet: Fleet) -> AgentReport:
         raise Refused(message, hint=f"check the nodes: {PROGRAM} cluster.nodes")
     if not keepers:
         raise Refused("the agent is not installed on any reachable node", hint=f"install it: {PROGRAM} node.install")
-    packed = recording.packed(look, rpo_seconds=fleet.policy.rpo_seconds)
-    gists = {one.node: one.line for one in checks.well_read(facts)}
-    about, shared = {"sha256": hashlib.sha256(packed).hexdigest(), "last_seen": gists}, _contacts(fleet, facts)
+    packed = recording.packed(raw, rpo_seconds=fleet.policy.rpo_seconds)
+    summaries = {summary.node: summary.line for summary in checks.well_read(facts)}
+    metadata, shared_files = (
+        {"sha256": hashlib.sha256(packed).hexdigest(), "last_seen": summaries},
+        _contacts(fleet, facts),
+    )
     turns = checks.turns(keepers, fleet.stands_on)
     argv = ("python3", "-ISB", "-c", getsource(black_box_on_node) + _CALL, FOLDER)
 
     def hand_over(node: Node) -> AgentRow:
-        files = {**shared, "turn": f"{turns[node.name]}\n"}
-        # The timer here has noted when it began: a membership that has formed since is still to be written down.
+        files = {**shared_files, "turn": f"{turns[node.name]}\n"}
+        # Keep the start time that the local timer recorded, so that a later membership change is still recorded.
         files |= {} if node.name == fleet.stands_on else {"begun": ""}
-        said = node.run(argv, timeout=_SECONDS, stdin=json.dumps(about | {"files": files}).encode() + b"\n" + packed)
-        if said.exit:
-            return AgentRow(node.name, AgentState.FAILED, f"cannot write the black box: {reason(said)}")
-        note = f"recorded the guests of {len(gists)} of {len(facts.nodes)} nodes ({size(len(packed))})"
+        result = node.run(
+            argv, timeout=_SECONDS, stdin=json.dumps(metadata | {"files": files}).encode() + b"\n" + packed
+        )
+        if result.exit:
+            return AgentRow(node.name, AgentState.FAILED, f"cannot write the black box: {reason(result)}")
+        note = f"recorded the guests of {len(summaries)} of {len(facts.nodes)} nodes ({size(len(packed))})"
         return AgentRow(node.name, AgentState.DONE, note)
 
     rows = on_each(fleet, keepers, hand_over, _SECONDS)
@@ -67,7 +72,7 @@ def record(fleet: Fleet) -> AgentReport:
 
 
 def _unread(facts: ClusterFacts) -> dict[str, str]:
-    """Return the nodes of which it is unknown whether they have the agent, each with the reason."""
+    """Return the nodes for which it is unknown whether they have the agent, each with the reason."""
     reasons = {}
     for node in facts.nodes:
         if node.error:
@@ -81,20 +86,26 @@ def _unread(facts: ClusterFacts) -> dict[str, str]:
 def on_each(
     fleet: Fleet, names: Sequence[str], work: Callable[[Node], AgentRow], seconds: float
 ) -> tuple[AgentRow, ...]:
-    """Return what *work* says of each of these nodes, or that it broke off there."""
+    """Run *work* on the nodes in *names* and return their rows. An error becomes a row with the state FAILED."""
     outcomes = fleet.fan_out(work, nodes=[node for node in fleet.nodes if node.name in names], seconds=seconds)
-    return tuple(one.value or AgentRow(one.node, AgentState.FAILED, str(one.error)) for one in outcomes)
+    return tuple(outcome.value or AgentRow(outcome.node, AgentState.FAILED, str(outcome.error)) for outcome in outcomes)
 
 
 def reason(said: CommandResult) -> str:
-    """Return in a line why a script has failed."""
+    """Return a one-line reason for the failure of a script."""
     return said.error_text.strip().rpartition("\n")[2] or f"exit status {said.exit}"
 
 
 def _contacts(fleet: Fleet, facts: ClusterFacts) -> dict[str, str]:
-    """Return the file with the members' addresses and host keys, by a node with quorum if there is one."""
-    members = {one.name: one.members.value.cluster for one in facts.responding_nodes if one.members.value}
-    able = {name: cluster.quorate for name, cluster in members.items() if cluster and name in checks.keepers(facts)}
-    teller = max((node for node in fleet.nodes if node.name in able), key=lambda node: able[node.name], default=None)
-    known = peers.contacts(teller, fleet.environment.nonce()) if teller else {}
-    return {PEERS.rpartition("/")[2]: peers.as_copy(known)} if known else {}
+    """Return the name and content of the file with the members' addresses and host keys. Prefer a quorate source."""
+    members = {node.name: node.members.value.cluster for node in facts.responding_nodes if node.members.value}
+    quorate_by_node = {
+        name: cluster.quorate for name, cluster in members.items() if cluster and name in checks.keepers(facts)
+    }
+    source_node = max(
+        (node for node in fleet.nodes if node.name in quorate_by_node),
+        key=lambda node: quorate_by_node[node.name],
+        default=None,
+    )
+    contacts = peers.contacts(source_node, fleet.environment.nonce()) if source_node else {}
+    return {PEERS.rpartition("/")[2]: peers.as_copy(contacts)} if contacts else {}

@@ -9,22 +9,22 @@ from pvefleet.core.errors import ExitCode
 
 
 class AgentState(StrEnum):
-    """What became of one node."""
+    """The result for one node."""
 
     DONE = "done"
     ALREADY = "already"
-    """It was so before."""
+    """The node was already in the requested state."""
     WOULD = "would"
-    """A plan: it would be changed."""
+    """Plan only: the node would be changed."""
     REFUSED = "refused"
-    """It is as it was, for the reason in the note."""
+    """The node is unchanged; the note gives the reason."""
     FAILED = "failed"
-    """It is not as it should be; the same command goes on from there."""
+    """The node is not in the requested state. Repeat the command to continue."""
 
 
 @dataclass(frozen=True, slots=True)
 class AgentRow:
-    """One node."""
+    """The planned or actual result for one node."""
 
     node: str
     state: AgentState
@@ -33,13 +33,13 @@ class AgentRow:
 
 @dataclass(frozen=True, slots=True)
 class AgentReport:
-    """What was done on each node, or would be.
+    """The planned or actual changes to the agent on each node.
 
     Attributes:
-        cluster: its name.
+        cluster: the cluster's name.
         summary: what the command does.
-        nodes: one row each.
-        next_command: what to type next; empty for nothing.
+        nodes: one row per node.
+        next_command: the command to run next, or empty.
     """
 
     cluster: str
@@ -49,7 +49,7 @@ class AgentReport:
 
     @property
     def exit_code(self) -> ExitCode:
-        """0 where every node is as wanted or would be, 3 where none was changed and some cannot be, else 20."""
+        """0 on success or for a feasible plan, 3 if a node was refused and no node was changed, otherwise 20."""
         states = {row.state for row in self.nodes}
         if AgentState.FAILED in states or {AgentState.DONE, AgentState.REFUSED} <= states:
             return ExitCode.STOPPED_MIDWAY

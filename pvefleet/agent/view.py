@@ -1,4 +1,4 @@
-"""Plan and result of ``node.install``, ``node.uninstall`` and ``node.record``."""
+"""Print the plan or result of ``node.install``, ``node.uninstall`` and ``node.record``."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _VERDICTS = {ExitCode.OK: ("done", "good"), ExitCode.REFUSED: ("refused", "bad")
 
 
 def print_agent(report: AgentReport, console: Console) -> None:
-    """Print how things stand, a line for each node, and what comes next."""
+    """Print the overall result, one line per node, and the next command."""
     planned = any(row.state is AgentState.WOULD for row in report.nodes)
     verdict = ("plan", "hint") if planned else _VERDICTS.get(report.exit_code, ("partly done", "bad"))
     console.print(Text.assemble(verdict, f": {report.summary} ({report.cluster or 'no cluster'})"))

@@ -1,4 +1,4 @@
-"""``cluster.backup``: every node keeps a backup; with ``--to`` they are fetched, without keys or encrypted."""
+"""``cluster.backup``: create a backup on every node. ``--to`` downloads the backups, without keys or encrypted."""
 
 from __future__ import annotations
 
@@ -36,33 +36,37 @@ _SECRET = (
     "etc/corosync/qdevice",
     "etc/corosync/qnetd",
 )
-"""What is not fetched unless it is asked for. The database holds everything that is in /etc/pve."""
+"""Files that are downloaded only with ``--with-secrets``. The database contains everything in /etc/pve."""
 _Fetched = tuple[Path, tuple[str, ...]]
 """The fetched file, and the settings in it that may be secret."""
 
 
 def backup(fleet: Fleet, *, to: str, with_secrets: bool) -> BackupReport:
-    """Let every target keep a backup, and fetch them where a folder *to* put them is named.
+    """Create a backup on every target, and download the backups to the directory *to* if it is given.
 
-    Keys and the database come *with_secrets* alone, and encrypted.
+    Keys and the database are downloaded only if *with_secrets* is set, and the download is then encrypted.
     """
     if with_secrets and not to:
         hint = "the backups that stay on the nodes always include the secrets"
         raise UsageError("--with-secrets applies only to backups that are downloaded with --to", hint=hint)
-    place = typed_path(to).resolve() if to else None
-    if place is not None and place.is_relative_to(project_root().resolve()):
+    destination = typed_path(to).resolve() if to else None
+    if destination is not None and destination.is_relative_to(project_root().resolve()):
         hint = "choose another directory, so that the backup is not committed by accident"
-        raise UsageError(f"cannot store the backup in {place}: it is inside the pvefleet source directory", hint=hint)
+        raise UsageError(
+            f"cannot store the backup in {destination}: it is inside the pvefleet source directory", hint=hint
+        )
     passphrase = _passphrase(fleet) if with_secrets else b""
     name = new_run(fleet)
-    kept = fleet.fan_out(_keep(name), nodes=fleet.target_nodes(), seconds=_SECONDS)
-    rows = [one.value or BackupRow(one.node, error=_why(one)) for one in kept]
-    if place is not None:
-        folder = _made(place / name)
-        having = [node for node, row in zip(fleet.target_nodes(), rows, strict=True) if row.path]
-        fetch = _fetch(name, folder, passphrase)
-        got = {one.node: one for one in fleet.fan_out(fetch, nodes=having, seconds=_FETCH_SECONDS)}
-        rows = [_with_fetched(row, got[row.node]) if row.node in got else row for row in rows]
+    outcomes = fleet.fan_out(_keep(name), nodes=fleet.target_nodes(), seconds=_SECONDS)
+    rows = [outcome.value or BackupRow(outcome.node, error=_why(outcome)) for outcome in outcomes]
+    if destination is not None:
+        directory = _made(destination / name)
+        nodes_with_backup = [node for node, row in zip(fleet.target_nodes(), rows, strict=True) if row.path]
+        fetch = _fetch(name, directory, passphrase)
+        downloads = {
+            outcome.node: outcome for outcome in fleet.fan_out(fetch, nodes=nodes_with_backup, seconds=_FETCH_SECONDS)
+        }
+        rows = [_with_fetched(row, downloads[row.node]) if row.node in downloads else row for row in rows]
     code = ExitCode.OK
     if any(row.error for row in rows):
         code = ExitCode.STOPPED_MIDWAY if any(row.path for row in rows) else ExitCode.NO_NODE_READ
@@ -85,7 +89,7 @@ def _made(folder: Path) -> Path:
 
 
 def _passphrase(fleet: Fleet) -> bytes:
-    """Return what is typed twice, or the next line of standard input where nobody is there to type."""
+    """Prompt twice for the passphrase. Without a terminal, read it from the next line of standard input."""
     from pvefleet.views.prompt import ask_secret, read_secret
 
     if not fleet.environment.interactive:
@@ -106,21 +110,21 @@ def _keep(name: str) -> Callable[[Node], BackupRow]:
         result = node.run(("python3", "-ISB", "-", name, "cluster.backup"), timeout=_SECONDS, stdin=data)
         if result.exit != 0:
             return BackupRow(node.name, error=_last_line(result) or f"python3 exited with status {result.exit}")
-        about = json.loads(result.text)
+        summary = json.loads(result.text)
         return BackupRow(
             node.name,
             f"{FOLDER}/{name}",
-            about["files"],
-            about["bytes"],
-            about["database_version"],
-            fingerprint=about["fingerprint"],
+            summary["files"],
+            summary["bytes"],
+            summary["database_version"],
+            fingerprint=summary["fingerprint"],
         )
 
     return work
 
 
 def _fetch(name: str, place: Path, passphrase: bytes) -> Callable[[Node], _Fetched]:
-    exclude = () if passphrase else tuple(f"--exclude={one}" for one in _SECRET)
+    exclude = () if passphrase else tuple(f"--exclude={pattern}" for pattern in _SECRET)
     argv = ("tar", "-C", str(FOLDER), "-cz", *exclude, name)
 
     def work(node: Node) -> _Fetched:
@@ -128,13 +132,13 @@ def _fetch(name: str, place: Path, passphrase: bytes) -> Callable[[Node], _Fetch
         if result.exit != 0 or (files := _verified_files(result.stdout, name)) is None:
             reason = _last_line(result) or "checksum mismatch"
             raise OutcomeUnknown(node.name, f"the downloaded backup is incomplete: {reason}")
-        data, kind = (encrypt(result.stdout, passphrase), ".enc") if passphrase else (result.stdout, "")
-        file = place / f"{node.name}.tar.gz{kind}"
+        data, suffix = (encrypt(result.stdout, passphrase), ".enc") if passphrase else (result.stdout, "")
+        file = place / f"{node.name}.tar.gz{suffix}"
         try:
             with os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as target:
                 target.write(data)
         except OSError as error:
-            # The folder is new: what is there is ours.
+            # The directory was just created, so the file can only be this incomplete download.
             file.unlink(missing_ok=True)
             raise UsageError(f"cannot write {file}: {error.strerror}") from error
         return file, () if passphrase else secret_settings(files)
@@ -145,11 +149,11 @@ def _fetch(name: str, place: Path, passphrase: bytes) -> Callable[[Node], _Fetch
 def _verified_files(archive: bytes, name: str) -> dict[str, bytes] | None:
     """Return the files of a backup by path; None unless each has the digest that the manifest states."""
     try:
-        with tarfile.open(fileobj=io.BytesIO(archive), mode="r:gz") as made:
+        with tarfile.open(fileobj=io.BytesIO(archive), mode="r:gz") as tar:
             files = {
                 member.name.removeprefix(f"{name}/"): content.read()
-                for member in made
-                if member.isfile() and (content := made.extractfile(member))
+                for member in tar
+                if member.isfile() and (content := tar.extractfile(member))
             }
         sums = json.loads(files.pop("manifest.json"))["files"]
     except (tarfile.TarError, EOFError, OSError, KeyError, ValueError):

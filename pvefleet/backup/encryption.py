@@ -1,7 +1,6 @@
-"""A passphrase over a file, in the format of ``openssl enc``: a tool that is everywhere takes it off again, for years.
+"""Encrypt a file with a passphrase in the format of ``openssl enc``, so that it can be decrypted anywhere, years later.
 
-The format has no check of its own against tampering: what is encrypted here is a compressed archive with the digest of
-every file in it.
+The format has no integrity check. The data encrypted here is a compressed archive that contains a digest of each file.
 """
 
 from __future__ import annotations
@@ -20,8 +19,8 @@ DECRYPT = f"openssl enc -d -aes-256-cbc -pbkdf2 -iter {_ROUNDS} -md sha256"
 
 
 def encrypt(data: bytes, passphrase: bytes) -> bytes:
-    """Return *data*, readable by :data:`DECRYPT` and the passphrase alone."""
-    # It comes with paramiko: a node has neither.
+    """Return *data* encrypted with *passphrase*. :data:`DECRYPT` decrypts it."""
+    # The cryptography package is installed with paramiko. A node has neither.
     if find_spec("cryptography") is None:
         return by_openssl(data, passphrase)
     from cryptography.hazmat.primitives.ciphers import Cipher
@@ -30,16 +29,16 @@ def encrypt(data: bytes, passphrase: bytes) -> bytes:
     from cryptography.hazmat.primitives.padding import PKCS7
 
     salt = secrets.token_bytes(8)
-    made = hashlib.pbkdf2_hmac("sha256", passphrase, salt, _ROUNDS, 48)
-    padder, cipher = PKCS7(128).padder(), Cipher(AES256(made[:32]), CBC(made[32:])).encryptor()
+    key_and_iv = hashlib.pbkdf2_hmac("sha256", passphrase, salt, _ROUNDS, 48)
+    padder, cipher = PKCS7(128).padder(), Cipher(AES256(key_and_iv[:32]), CBC(key_and_iv[32:])).encryptor()
     return b"Salted__" + salt + cipher.update(padder.update(data) + padder.finalize()) + cipher.finalize()
 
 
 def by_openssl(data: bytes, passphrase: bytes) -> bytes:
-    """Return the same, by the program."""
-    argv = (*(word for word in DECRYPT.split() if word != "-d"), "-pass", "env:PASSPHRASE")
-    here = LocalNode("the local host", {"PATH": "/usr/bin", "PASSPHRASE": os.fsdecode(passphrase)})
-    done = here.run(argv, timeout=120.0, stdin=data)
-    if done.exit:
-        raise UsageError(f"cannot encrypt the backup with openssl: {done.error_text.strip()}")
-    return done.stdout
+    """Encrypt *data* like :func:`encrypt`, but by running ``openssl``."""
+    argv = (*(argument for argument in DECRYPT.split() if argument != "-d"), "-pass", "env:PASSPHRASE")
+    local = LocalNode("the local host", {"PATH": "/usr/bin", "PASSPHRASE": os.fsdecode(passphrase)})
+    result = local.run(argv, timeout=120.0, stdin=data)
+    if result.exit:
+        raise UsageError(f"cannot encrypt the backup with openssl: {result.error_text.strip()}")
+    return result.stdout

@@ -12,15 +12,15 @@ class BackupRow:
     """One node's backup.
 
     Attributes:
-        node: whose it is.
-        path: where it is on the node; empty where there is none.
-        files: how many files it has.
-        size: their bytes.
-        database_version: how often /etc/pve had been changed by then; members that agree have the same.
-        fetched: where it is on this machine; empty where it was not fetched.
-        error: why there is none, or why it was not fetched; empty where all went well.
-        fingerprint: which cluster it is of: the SHA-256 of its authkey and of its certificate authority, with a colon
-            between them; each empty where there is none.
+        node: the node's name.
+        path: the backup's directory on the node; empty if no backup was created.
+        files: the number of files.
+        size: the total size of the files in bytes.
+        database_version: the number of changes to /etc/pve so far; equal on members that are in sync.
+        fetched: the path of the downloaded file; empty if the backup was not downloaded.
+        error: why the backup was not created or not downloaded; empty on success.
+        fingerprint: identifies the cluster: the SHA-256 digests of its authkey and of its CA certificate, separated by
+            a colon. A digest is empty if the file does not exist.
         secrets: the settings in the fetched, unencrypted file that may contain secrets, as ``PATH: KEY, KEY``.
     """
 
@@ -37,14 +37,14 @@ class BackupRow:
 
 @dataclass(frozen=True, slots=True)
 class BackupReport:
-    """The whole of ``cluster.backup``.
+    """The result of ``cluster.backup``.
 
     Attributes:
         cluster: the cluster's name.
-        name: of the backup, on every node.
+        name: the backup's name, which is the same on every node.
         nodes: one row per node.
-        encrypted: how what was fetched is decrypted; empty where it is not encrypted.
-        exit_code: 0, 11 where no node has one, 20 where some have none.
+        encrypted: the command that decrypts the downloaded files; empty if they are not encrypted.
+        exit_code: 0 on success, 11 if no node has a backup, 20 if some nodes failed.
     """
 
     cluster: str

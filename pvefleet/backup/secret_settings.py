@@ -14,7 +14,7 @@ _SECRET_VALUE = re.compile(
 )
 _OPTION = re.compile(r"\s*([A-Za-z][\w.-]*)(?:\s*[:=]\s*|\s+)(\S.*)")
 _NOT_SCANNED = re.compile(r"RESTORE|manifest\.json|.*corosync\.conf.*|.*\.(?:pem|pub)|etc/network/if-[a-z-]+\.d/.*")
-"""The token of corosync is a timeout, and the hooks of ifupdown are programs."""
+"""Files that would give false positives: corosync's token is a timeout, and ifupdown's hooks are programs."""
 
 
 def secret_settings(files: Mapping[str, bytes]) -> tuple[str, ...]:
@@ -24,7 +24,7 @@ def secret_settings(files: Mapping[str, bytes]) -> tuple[str, ...]:
 
 
 def _keys(path: str, data: bytes) -> Iterator[str]:
-    of_guest = _GUEST_CONFIG.fullmatch(path) is not None
+    is_guest_config = _GUEST_CONFIG.fullmatch(path) is not None
     for line in data.decode("utf-8", "replace").splitlines():
         if line.startswith("#"):
             if _SECRET_VALUE.search(line):
@@ -33,5 +33,9 @@ def _keys(path: str, data: bytes) -> Iterator[str]:
             key, value = option.groups()
             if path.endswith("/user.cfg") and key == "token":
                 continue  # The line has only the name of an API token.
-            if _SECRET_KEY.fullmatch(key) or _SECRET_VALUE.search(value) or (of_guest and _FREE_FORM.fullmatch(key)):
+            if (
+                _SECRET_KEY.fullmatch(key)
+                or _SECRET_VALUE.search(value)
+                or (is_guest_config and _FREE_FORM.fullmatch(key))
+            ):
                 yield key

@@ -1,4 +1,4 @@
-"""Backups: where each node's is, and how to read what was fetched."""
+"""Print the location of each node's backup, and how to extract the downloaded files."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _MAX_LISTED = 10
 
 
 def print_backup(report: BackupReport, console: Console) -> None:
-    """Print a line per node, and the command that decrypts what was fetched."""
+    """Print one line per node, and the command that extracts the downloaded files."""
     console.print(Text.assemble(("Cluster  ", "title"), report.cluster))
     console.print(Text.assemble(("Backup   ", "title"), report.name))
     console.print()
@@ -24,18 +24,18 @@ def print_backup(report: BackupReport, console: Console) -> None:
         console.print()
         for path in fetched:
             console.print(Text(path), soft_wrap=True)
-        read = f"{report.encrypted} <FILE | tar -xz" if report.encrypted else "tar -xzf FILE"
-        console.print(Text.assemble(("To extract: ", "hint"), read), soft_wrap=True)
+        extract_command = f"{report.encrypted} <FILE | tar -xz" if report.encrypted else "tar -xzf FILE"
+        console.print(Text.assemble(("To extract: ", "hint"), extract_command), soft_wrap=True)
     if secrets := sorted({line for row in report.nodes for line in row.secrets}):
         console.print()
         console.print(Text("The fetched backups are not encrypted, and these settings may contain secrets:", "warn"))
         for line in secrets[:_MAX_LISTED]:
             console.print(Text(f"  {line}"), soft_wrap=True)
-        if more := secrets[_MAX_LISTED:]:
-            console.print(Text(f"  and {count(len(more), 'more file')}; --json lists all"))
+        if unlisted := secrets[_MAX_LISTED:]:
+            console.print(Text(f"  and {count(len(unlisted), 'more file')}; --json lists all"))
         console.print(Text("To encrypt the backups, add --with-secrets."))
 
 
 def _row(row: BackupRow) -> list[Cell]:
-    holds = f"{count(row.files, 'file')}, {row.size / 2**20:.1f} MiB" if row.path else ""
-    return [row.node, holds, (row.error, "bad") if row.error else row.path]
+    contents = f"{count(row.files, 'file')}, {row.size / 2**20:.1f} MiB" if row.path else ""
+    return [row.node, contents, (row.error, "bad") if row.error else row.path]

@@ -1,4 +1,4 @@
-"""``cluster.discover``: finds the nodes, shows the hosts.toml that they make, writes it, and looks at the cluster."""
+"""``cluster.discover``: find a cluster's nodes, show and write the resulting hosts.toml, then report the status."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from pvefleet.status.command import cluster_status
 from pvefleet.views.present import present_plan
 
 _AROUND = 2
-"""Lines that are shown around a changed one."""
+"""The number of context lines in a diff."""
 
 
 def discover(
@@ -39,7 +39,7 @@ def discover(
     yes: bool,
     as_json: bool,
 ) -> DiscoveryReport:
-    """Find the cluster of the node at *address* and write it down, once the operator agrees; then return its status."""
+    """Discover the cluster of the node at *address*, write hosts.toml after confirmation, and report the status."""
     if find_spec("paramiko") is None:
         hint = f"on a node, no hosts.toml is needed: {PROGRAM} cluster.status"
         raise UsageError("cluster.discover is available only on a workstation", hint=hint)
@@ -53,11 +53,11 @@ def discover(
     rules.check_names(file.inventory, cluster, members)
 
     home = str(Path("~").expanduser())
-    changes = [Change(("gateways", one.name), rules.gateway_table(one, home)) for one in logins.gateways]
+    changes = [Change(("gateways", entry.name), rules.gateway_table(entry, home)) for entry in logins.gateways]
     changes += rules.changes(file.inventory, cluster, members, home)
     text, inventory = file.changed(changes)
-    if more := tuple(rules.corrections(inventory, cluster, members, home)):
-        text, inventory = file.changed((*changes, *more))
+    if overrides := tuple(rules.corrections(inventory, cluster, members, home)):
+        text, inventory = file.changed((*changes, *overrides))
     report = DiscoveryReport(
         cluster=cluster,
         path=str(file.path),
@@ -71,20 +71,20 @@ def discover(
         if not as_json:
             present_plan(report, view_of)
         _consent(fleet.environment, file.path, yes=yes)
-        # Host keys without a node do no harm; a node without its key could not be reached.
+        # Pin the keys first: a key without a node is harmless, but a node without its key would be unreachable.
         pin(inventory, logins.keys)
         if text != file.text:
             file.write(text)
         report = replace(report, state=DiscoveryState.WRITTEN)
-    looking = opened(fleet, inventory, cluster)
+    discovered_fleet = opened(fleet, inventory, cluster)
     try:
-        return replace(report, status=cluster_status(looking))
+        return replace(report, status=cluster_status(discovered_fleet))
     finally:
-        looking.close()
+        discovered_fleet.close()
 
 
 def _shown(file: HostsFile, text: str) -> tuple[str, ...]:
-    """Return a new file whole, and of one that was there the lines that change."""
+    """Return the lines to show: the full text of a new file, or a diff for an existing file."""
     if not file.text.strip():
         return tuple(text.splitlines())
     lines = difflib.unified_diff(file.text.splitlines(), text.splitlines(), n=_AROUND, lineterm="")

@@ -1,4 +1,4 @@
-"""What one node's word and our logins amount to: which nodes hosts.toml should have, and how they are reached."""
+"""Decide from the discovered nodes and the login results which nodes and addresses hosts.toml should contain."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ _SSH_PORT = 22
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A node of the cluster.
+    """A discovered node of the cluster.
 
     Attributes:
-        node: what the others know of it.
-        entry: how it was looked for.
-        listed: what hosts.toml had of it, or None.
-        via: where a login worked, as :attr:`~pvefleet.core.node.Node.via` has it; empty where none did.
-        said: what it says itself.
-        pinned: fingerprint of the key that is to be pinned for it, or empty.
-        why: why no login worked.
+        node: the node as the other nodes know it.
+        entry: the addresses and login settings that were tried.
+        listed: the node's existing entry in hosts.toml, or None.
+        via: the route of a successful login, in the format of :attr:`~pvefleet.core.node.Node.via`; else empty.
+        said: the node's own view of the cluster, or None if it was not read.
+        pinned: the fingerprint of the key to pin for the node, or empty.
+        why: why no login succeeded.
     """
 
     node: Neighbour
@@ -40,45 +40,45 @@ class Member:
 
     @property
     def found_at(self) -> Endpoint | None:
-        """The address of its own at which a login from here has worked, without a peer in between."""
-        place, _, past = self.via.partition(" via ")
-        if past and past != self.entry.gateway:
+        """The node's address at which a login succeeded without going through a peer, or None."""
+        address, _, jump_host = self.via.partition(" via ")
+        if jump_host and jump_host != self.entry.gateway:
             return None
-        places = (*_places(self.entry), *(Endpoint(host, self.entry.endpoint.port) for _, host in self.entry.links))
-        return next((one for one in places if str(one) == place), None)
+        endpoints = (*_places(self.entry), *(Endpoint(host, self.entry.endpoint.port) for _, host in self.entry.links))
+        return next((endpoint for endpoint in endpoints if str(endpoint) == address), None)
 
 
 def newest(said: Iterable[Neighbours]) -> Neighbours:
-    """Return the word of the node with the newest corosync.conf; the first's where several have it."""
-    return max(said, key=lambda one: one.config_version)
+    """Return the view of the node that has the newest corosync.conf. In a tie, return the first."""
+    return max(said, key=lambda view: view.config_version)
 
 
 def at_address(inventory: Inventory, host: str, port: int) -> tuple[NodeEntry, ...]:
-    """Return the nodes that hosts.toml has at an address, on whatever *port* where that is 0."""
+    """Return the nodes in hosts.toml that have the address *host*. A *port* of 0 matches any port."""
     return tuple(
         entry
         for entry in inventory.nodes
         if port in (0, entry.endpoint.port)
-        and host in (*(place.host for place in _places(entry)), *(address for _, address in entry.links))
+        and host in (*(endpoint.host for endpoint in _places(entry)), *(address for _, address in entry.links))
     )
 
 
 def entry_for(node: Neighbour, like: NodeEntry, cluster: str, at: Endpoint | None = None) -> NodeEntry:
-    """Return how to look for a node that hosts.toml does not have: logged in to *like* the first one.
+    """Return an entry for a node that is not in hosts.toml, with the login settings of the entry *like*.
 
-    *at* is where ssh's own settings have it, and nowhere else.
+    *at* is the node's address in the user's ssh configuration. If it is given, no other address is used.
     """
     port = _SSH_PORT if like.endpoint.is_loopback else like.endpoint.port
     hosts = dict.fromkeys(filter(None, (node.ip, *(host for _, host in node.links))))
-    places = [at] if at else [Endpoint(host, port) for host in hosts]
-    if not places:
-        places = [Endpoint(node.name, port)]
+    endpoints = [at] if at else [Endpoint(host, port) for host in hosts]
+    if not endpoints:
+        endpoints = [Endpoint(node.name, port)]
     return NodeEntry(
         name=node.name,
         pve_name=node.name,
         cluster=cluster,
-        endpoint=places[0],
-        alternatives=tuple(places[1:]),
+        endpoint=endpoints[0],
+        alternatives=tuple(endpoints[1:]),
         links=node.links,
         user=like.user,
         identity=like.identity,
@@ -87,10 +87,10 @@ def entry_for(node: Neighbour, like: NodeEntry, cluster: str, at: Endpoint | Non
 
 
 def check_vouched(said: Sequence[tuple[str, Neighbours]]) -> None:
-    """Refuse where two nodes vouch for different host keys of a third: one of them is not what it seems."""
+    """Refuse if two nodes know different host keys for a third node, because one of them may be an impostor."""
     first: dict[tuple[str, str], tuple[str, str]] = {}
-    for witness, one in said:
-        for node, keys in (one.host_keys or {}).items():
+    for witness, view in said:
+        for node, keys in (view.host_keys or {}).items():
             for key in keys:
                 kind, _, blob = key.partition(" ")
                 other, known = first.setdefault((node, kind), (witness, blob))
@@ -103,7 +103,7 @@ def check_vouched(said: Sequence[tuple[str, Neighbours]]) -> None:
 
 
 def _vouched(said: Sequence[tuple[str, Neighbours]], witness: str, node: str) -> tuple[str, ...]:
-    return next((one.host_keys or {}).get(node, ()) for name, one in said if name == witness)
+    return next((view.host_keys or {}).get(node, ()) for name, view in said if name == witness)
 
 
 def _file(kind: str) -> str:
@@ -114,91 +114,98 @@ def _file(kind: str) -> str:
 def check_same_cluster(
     cluster: ClusterEntry, said: Neighbours, pinned: Mapping[str, Sequence[str]], path: object
 ) -> None:
-    """Refuse where hosts.toml has another cluster of the same name: by its nodes' names, and by their host keys.
+    """Refuse if hosts.toml has a different cluster of the same name, judging by node names and host keys.
 
-    *pinned* are the keys, as type and base64, by the nodes' names in hosts.toml.
+    *pinned* maps node names in hosts.toml to their keys, each as its type and base64 text.
     """
     names = {node.name for node in said.nodes}
     common = [entry for entry in cluster.nodes if entry.pve_name in names]
-    alike = [
+    keys_match = [
         bool(set(keys) & set(vouched))
         for entry in common
         if (keys := pinned.get(entry.name)) and (vouched := (said.host_keys or {}).get(entry.pve_name))
     ]
-    if not common or (alike and not any(alike)):
-        why = "whose nodes have different SSH host keys" if common else "with different nodes"
+    if not common or (keys_match and not any(keys_match)):
+        difference = "whose nodes have different SSH host keys" if common else "with different nodes"
         hint = "use a separate hosts.toml for this cluster: set PVEFLEET_HOSTS=FILE"
-        raise Refused(f"{path} already has another cluster named {cluster.name}, {why}", hint=hint)
+        raise Refused(f"{path} already has another cluster named {cluster.name}, {difference}", hint=hint)
 
 
 def check_names(inventory: Inventory, cluster: str, members: Iterable[Member]) -> None:
-    """Refuse where a new node has the name of another cluster's."""
+    """Refuse if a new node has the same name as a node of another cluster."""
     taken = {entry.name: entry.cluster for entry in inventory.nodes if entry.cluster != cluster}
-    for one in members:
-        if one.listed is None and one.entry.name in taken:
-            key = f"clusters.{cluster}.nodes.{cluster}-{one.entry.name}"
-            line = f'{key} = {{ address = "{_text(_address(one, ()))}", pve_name = "{one.entry.name}" }}'
+    for member in members:
+        if member.listed is None and member.entry.name in taken:
+            key = f"clusters.{cluster}.nodes.{cluster}-{member.entry.name}"
+            line = f'{key} = {{ address = "{_text(_address(member, ()))}", pve_name = "{member.entry.name}" }}'
             raise Refused(
-                f"{inventory.path} already has a node named {one.entry.name}, in cluster {taken[one.entry.name]}",
+                f"{inventory.path} already has a node named {member.entry.name}, in cluster {taken[member.entry.name]}",
                 hint=f"add the node under another name with this line, then run the command again: {line}",
             )
 
 
 def changes(inventory: Inventory, cluster: str, members: Sequence[Member], home: str) -> Iterator[Change]:
-    """Yield what hosts.toml has to say that it does not say yet; *home* is the folder that ``~`` stands for."""
-    there = next((one for one in inventory.clusters if one.name == cluster), None)
-    if there is None:
+    """Yield the changes that bring hosts.toml up to date. *home* is the directory that ``~`` stands for."""
+    existing = next((entry for entry in inventory.clusters if entry.name == cluster), None)
+    if existing is None:
         others = inventory.clusters
         if len(others) == 1 and not others[0].default:
-            # It was meant where a command names no node, and still is.
+            # The only cluster so far was the implicit default. Keep it as the default.
             yield Change(("clusters", others[0].name, "default"), True)
         if shared := _login(members[0].entry, NodeEntry("", "", "", members[0].entry.endpoint), home):
             yield Change(("clusters", cluster), shared)
-    for one in members:
-        keys = ("clusters", cluster, "nodes", one.entry.name)
-        if one.listed is None:
-            value: dict[str, Any] = {"address": _text(_address(one, members))}
-            if one.node.links:
-                value["links"] = _links(one.node.links)
-            yield Change(keys, value, _bmc_remark(one))
+    for member in members:
+        keys = ("clusters", cluster, "nodes", member.entry.name)
+        if member.listed is None:
+            value: dict[str, Any] = {"address": _text(_address(member, members))}
+            if member.node.links:
+                value["links"] = _links(member.node.links)
+            yield Change(keys, value, _bmc_remark(member))
             continue
-        if one.node.links and one.listed.links != one.node.links:
-            yield Change((*keys, "links"), _links(one.node.links))
-        if (found := one.found_at) and found not in _known_places(one):
+        if member.node.links and member.listed.links != member.node.links:
+            yield Change((*keys, "links"), _links(member.node.links))
+        if (found := member.found_at) and found not in _known_places(member):
             yield Change((*keys, "address"), _text(found))
 
 
 def gateway_table(gateway: GatewayEntry, home: str) -> dict[str, Any]:
-    """Return what hosts.toml has to say of a gateway."""
+    """Return the hosts.toml table for *gateway*."""
     table = {"address": _text(gateway.endpoint), "user": gateway.user}
     return table | ({"identity": tilde(str(gateway.identity), home)} if gateway.identity else {})
 
 
 def corrections(inventory: Inventory, cluster: str, members: Iterable[Member], home: str) -> Iterator[Change]:
-    """Yield what new nodes need besides, as what their cluster in *inventory* says for all is not right for them."""
-    entries = {entry.name: entry for one in inventory.clusters if one.name == cluster for entry in one.nodes}
-    for one in members:
-        if one.listed is None:
-            entry = entries[one.entry.name]
-            more = _login(one.entry, entry, home)
-            wanted = one.found_at
+    """Yield per-node settings for new nodes that the cluster-wide settings in *inventory* do not fit."""
+    entries = {
+        entry.name: entry
+        for cluster_entry in inventory.clusters
+        if cluster_entry.name == cluster
+        for entry in cluster_entry.nodes
+    }
+    for member in members:
+        if member.listed is None:
+            entry = entries[member.entry.name]
+            overrides = _login(member.entry, entry, home)
+            wanted = member.found_at
             if wanted and wanted != entry.endpoint:
-                more["address"] = str(wanted)
-            for key, value in more.items():
+                overrides["address"] = str(wanted)
+            for key, value in overrides.items():
                 yield Change(("clusters", cluster, "nodes", entry.name, key), value)
 
 
 def rows(
     inventory: Inventory, cluster: str, members: Sequence[Member], changed: Iterable[Change]
 ) -> Iterator[DiscoveredNode]:
-    """Yield a row for each node, and for each that hosts.toml alone has in this cluster."""
+    """Yield a row for each member, and for each node that hosts.toml lists in this cluster but is not a member."""
     touched = {change.keys[3] for change in changed if len(change.keys) > 3}
-    for one in members:
-        listed = Listed.NEW if one.listed is None else Listed.CHANGED if one.entry.name in touched else Listed.SAME
-        yield DiscoveredNode(one.entry.name, listed, one.via, one.pinned, _note(one))
-    names = {one.entry.name for one in members}
-    for there in inventory.clusters:
-        for entry in there.nodes if there.name == cluster else ():
+    for member in members:
+        listed = (
+            Listed.NEW if member.listed is None else Listed.CHANGED if member.entry.name in touched else Listed.SAME
+        )
+        yield DiscoveredNode(member.entry.name, listed, member.via, member.pinned, _note(member))
+    names = {member.entry.name for member in members}
+    for cluster_entry in inventory.clusters:
+        for entry in cluster_entry.nodes if cluster_entry.name == cluster else ():
             if entry.name not in names:
                 note = f"not a member of cluster {cluster}; remove the node from hosts.toml unless you plan to join it"
                 yield DiscoveredNode(entry.name, Listed.NO_MEMBER, "", "", note)
@@ -213,23 +220,23 @@ def _note(one: Member) -> str:
 
 
 def _bmc_remark(one: Member) -> str:
-    """Return a line to complete: who may log in to a BMC, no node tells."""
+    """Return a BMC setting for the operator to complete, because a node does not report its BMC's login."""
     if not (one.said and one.said.bmc):
         return ""
     return f'bmc = {{ type = "redfish", address = "{one.said.bmc}", user = "" }}'
 
 
 def _address(one: Member, members: Sequence[Member]) -> Endpoint:
-    """Return where a login has worked; for a silent node the address of the kind at which the others answer."""
+    """Return the address at which a login succeeded, or else the kind of address that works for the other nodes."""
     if found := one.found_at:
         return found
     kinds = Counter(kind for other in members if other.found_at for kind in _kinds(other.node, other.found_at.host))
     best = next((host for kind, _ in kinds.most_common() if (host := _of_kind(one.node, kind))), "")
-    return next((place for place in _places(one.entry) if place.host == best), one.entry.endpoint)
+    return next((endpoint for endpoint in _places(one.entry) if endpoint.host == best), one.entry.endpoint)
 
 
 def _kinds(node: Neighbour, host: str) -> Iterator[int]:
-    """Yield what kind of address *host* is: a link's number, or -1 for what the name stands for."""
+    """Yield the kinds of address that *host* is: a link number, or -1 for the address of the node's name."""
     if host == node.ip:
         yield -1
     yield from (number for number, address in node.links if address == host)
@@ -249,13 +256,13 @@ def _known_places(one: Member) -> tuple[Endpoint, ...]:
 
 
 def _login(entry: NodeEntry, usual: NodeEntry, home: str) -> dict[str, Any]:
-    """Return how *entry* is logged in to, as far as that is not *usual*."""
-    told = {"user": entry.user, "identity": entry.identity, "gateway": entry.gateway}
-    return {key: tilde(str(value), home) for key, value in told.items() if value and value != getattr(usual, key)}
+    """Return the login settings of *entry* that differ from those of *usual*."""
+    settings = {"user": entry.user, "identity": entry.identity, "gateway": entry.gateway}
+    return {key: tilde(str(value), home) for key, value in settings.items() if value and value != getattr(usual, key)}
 
 
 def tilde(path: str, home: str) -> str:
-    """Return a path as it is right for everybody who has the same in a home of their own."""
+    """Abbreviate *home* in *path* to ``~``, so that the path also works for other users."""
     return f"~{path.removeprefix(home)}" if home and path.startswith(f"{home}/") else path
 
 

@@ -1,4 +1,4 @@
-"""The logins of ``cluster.discover``: to one node by its address, then to all that it knows. It writes nothing."""
+"""The logins of ``cluster.discover``: first to one node by its address, then to all the nodes that it knows."""
 
 from __future__ import annotations
 
@@ -27,18 +27,18 @@ if TYPE_CHECKING:
     from pvefleet.fleet.ssh.user_config import Typed
 
 _ROUNDS = 3
-"""A node that is reached may know of more nodes than the first one, which slept through a change."""
+"""The maximum rounds of logins. A node may know more members than the first node, if that node missed a change."""
 
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """What the command line says of the login.
+    """The login options from the command line.
 
     Attributes:
         user, gateway: as typed, or empty.
         identity: the private key, or None.
-        fingerprint: trust the node if, and only if, its host key has this one; empty: the operator is asked.
-        yes: trust without asking.
+        fingerprint: trust the node if and only if its host key has this fingerprint. If empty, the operator is asked.
+        yes: trust the node without asking.
     """
 
     user: str = ""
@@ -50,11 +50,11 @@ class Wanted:
 
 @dataclass(slots=True)
 class Logins:
-    """Who was logged in to, by which host keys, and through which gateways.
+    """Logs in to the nodes of a cluster, and collects the host keys and gateways used. It writes nothing.
 
     Attributes:
-        keys: host keys that were agreed to, or that a node vouches for. They are not pinned yet.
-        gateways: those that hosts.toml does not have yet.
+        keys: host keys that the operator confirmed or that a node vouches for. They are not pinned yet.
+        gateways: gateways that are not in hosts.toml yet.
     """
 
     fleet: Fleet
@@ -64,24 +64,24 @@ class Logins:
     gateways: list[GatewayEntry] = field(default_factory=list)
 
     def find(self, address: str) -> tuple[str, tuple[Member, ...]]:
-        """Return the cluster of the node at this address, and its members, the one that was asked first among them.
+        """Return the cluster name and the members of the node at *address*. The members include that node.
 
         Raises:
-            PvefleetError: the node is not reached, not trusted, no Proxmox VE, or in no cluster.
+            PvefleetError: the node is unreachable, is not trusted, does not run Proxmox VE, or is not in a cluster.
         """
         first = self._first(address)
-        said = self._ask_first(first)
-        if not said.cluster:
-            line = f'clusters.NAME.nodes.{said.name}.address = "{first.endpoint.host}"'
+        view = self._ask_first(first)
+        if not view.cluster:
+            line = f'clusters.NAME.nodes.{view.name}.address = "{first.endpoint.host}"'
             hint = (
                 f"add a line like {line} to hosts.toml for each node, then create a cluster: {PROGRAM} cluster.wizard"
             )
-            raise Refused(f"{address} is the Proxmox VE node {said.name}, which is not in a cluster yet", hint=hint)
-        there = next((one for one in self.inventory.clusters if one.name == said.cluster), None)
-        if there:
-            pinned = {entry.name: [_plain(key) for key in self._known.keys(entry.name)] for entry in there.nodes}
-            rules.check_same_cluster(there, said, pinned, self.inventory.path)
-        return said.cluster, self._members(first, said, there)
+            raise Refused(f"{address} is the Proxmox VE node {view.name}, which is not in a cluster yet", hint=hint)
+        existing = next((cluster for cluster in self.inventory.clusters if cluster.name == view.cluster), None)
+        if existing:
+            pinned = {entry.name: [_plain(key) for key in self._known.keys(entry.name)] for entry in existing.nodes}
+            rules.check_same_cluster(existing, view, pinned, self.inventory.path)
+        return view.cluster, self._members(first, view, existing)
 
     @property
     def _known(self) -> KnownHosts:
@@ -90,7 +90,7 @@ class Logins:
         return read(self.inventory.known_hosts).with_keys(self.keys)
 
     def _first(self, address: str) -> NodeEntry:
-        """Return how to log in to the node that was typed: by hosts.toml if it is there, else as ssh would."""
+        """Return the entry for the node at *address*: from hosts.toml if it is listed, else from the ssh settings."""
         from pvefleet.fleet.ssh.user_config import ssh_settings, typed_login
 
         typed = typed_login(address)
@@ -113,12 +113,12 @@ class Logins:
         )
 
     def _gateway(self, typed: str | Typed) -> str:
-        """Return the name of a gateway: one of hosts.toml, or a new one, whose host key is agreed to first."""
+        """Return the name of the gateway *typed*. If it is not in hosts.toml, confirm its host key and add it."""
         from pvefleet.fleet.ssh import hostkeys
         from pvefleet.fleet.ssh.user_config import ssh_settings, typed_login
 
         if isinstance(typed, str):
-            if typed in {one.name for one in self.inventory.gateways}:
+            if typed in {gateway.name for gateway in self.inventory.gateways}:
                 return typed
             typed = typed_login(typed)
         settings = ssh_settings(typed, self.fleet.environment.variables)
@@ -130,9 +130,13 @@ class Logins:
         for known in self.inventory.gateways:
             if (known.endpoint, known.user) == (settings.endpoint, settings.user):
                 return known.name
-        taken = {*(one.name for one in self.inventory.gateways), *(one.name for one in self.inventory.nodes)}
-        plain = "gateway" if ":" in typed.host else typed.host
-        name = next(one for one in (plain, *(f"{plain}-{number}" for number in range(2, 99))) if one not in taken)
+        taken = {*(host.name for host in self.inventory.gateways), *(host.name for host in self.inventory.nodes)}
+        base_name = "gateway" if ":" in typed.host else typed.host
+        name = next(
+            candidate
+            for candidate in (base_name, *(f"{base_name}-{number}" for number in range(2, 99)))
+            if candidate not in taken
+        )
         entry = GatewayEntry(name, settings.endpoint, settings.user, settings.identity or self.wanted.identity)
         with self.fleet.waits.answers([name]):
             key = hostkeys.fetch(entry, seconds=self.fleet.policy.connect_seconds, prefer=self._known.key_types(name))
@@ -141,10 +145,10 @@ class Logins:
         return name
 
     def _agree(self, key: HostKey, shown_at: str, fingerprint: str) -> None:
-        """Have the operator agree to a host key, as ``cluster.trust`` does, and keep it for now in memory."""
+        """Ask the operator to confirm a host key, as ``cluster.trust`` does, but keep the key only in memory."""
         pinned = self.inventory.known_hosts
-        with TemporaryDirectory() as folder:
-            trial = Path(folder) / "known_hosts"
+        with TemporaryDirectory() as directory:
+            trial = Path(directory) / "known_hosts"
             if pinned.exists():
                 shutil.copyfile(pinned, trial)
             inventory = replace(self.inventory, known_hosts=trial)
@@ -152,8 +156,8 @@ class Logins:
         if row.state is TrustState.ADDED:
             self.keys.append(key)
         elif row.state is not TrustState.KNOWN:
-            shown = f"{key.name} ({shown_at}) presented the SSH host key {key.fingerprint} ({key.type})"
-            raise Refused(f"{shown}, which is not trusted", hint=row.note or "no changes were made")
+            presented = f"{key.name} ({shown_at}) presented the SSH host key {key.fingerprint} ({key.type})"
+            raise Refused(f"{presented}, which is not trusted", hint=row.note or "no changes were made")
 
     def _ask_first(self, entry: NodeEntry) -> Neighbours:
         from pvefleet.fleet.ssh.connect import shown_host_key, ssh_nodes
@@ -170,7 +174,7 @@ class Logins:
                     known=known,
                 )
             self._agree(key, str(entry.endpoint), self.wanted.fingerprint)
-        peers = tuple(one for one in self.inventory.nodes if one.cluster == entry.cluster)
+        peers = tuple(peer for peer in self.inventory.nodes if peer.cluster == entry.cluster)
         (node,) = ssh_nodes((entry,), inventory, passphrase=self.fleet.passphrase, peers=peers, known=self._known)
         try:
             (outcome,) = self.fleet.fan_out(self._read, nodes=(node,), seconds=QUESTION.max_seconds(SLOW_NODE_SECONDS))
@@ -192,53 +196,55 @@ class Logins:
         return neighbours(read_node(node, QUESTION, nonce=environment.nonce(), clock=environment.clock), node.name)
 
     def _members(self, first: NodeEntry, said: Neighbours, there: ClusterEntry | None) -> tuple[Member, ...]:
-        """Log in to every node that those who answer know of."""
-        shown = [key for key in self.keys if key.name == first.name]
-        found: dict[str, Member] = {}
-        heard = [(said.name, said)]
+        """Log in to every node that the responding nodes know."""
+        first_keys = [key for key in self.keys if key.name == first.name]
+        members: dict[str, Member] = {}
+        views = [(said.name, said)]
         for _ in range(_ROUNDS):
-            newest = rules.newest([one for _, one in heard])
-            coming = [self._sought(node, first, said, there, shown) for node in newest.nodes if node.name not in found]
-            if not coming:
+            newest = rules.newest([view for _, view in views])
+            new_members = [
+                self._sought(node, first, said, there, first_keys) for node in newest.nodes if node.name not in members
+            ]
+            if not new_members:
                 break
-            self._vouch(coming, newest)
-            for one in self._visited(coming, [one.entry for one in found.values()]):
-                found[one.node.name] = one
-                if one.said:
-                    heard.append((one.said.name, one.said))
-            rules.check_vouched(heard)
-        listed = {node.name for node in rules.newest([one for _, one in heard]).nodes}
-        return tuple(one for name, one in found.items() if name in listed)
+            self._vouch(new_members, newest)
+            for member in self._visited(new_members, [member.entry for member in members.values()]):
+                members[member.node.name] = member
+                if member.said:
+                    views.append((member.said.name, member.said))
+            rules.check_vouched(views)
+        listed = {node.name for node in rules.newest([view for _, view in views]).nodes}
+        return tuple(member for name, member in members.items() if name in listed)
 
     def _sought(
         self, node: Neighbour, first: NodeEntry, said: Neighbours, there: ClusterEntry | None, shown: Sequence[HostKey]
     ) -> Member:
-        """Return how to look for a node: as hosts.toml has it, as ssh would, or where the others know it."""
-        listed = next((one for one in there.nodes if one.pve_name == node.name), None) if there else None
-        own = same_host(node.name, said.name)
+        """Return the member with its address from hosts.toml, else from the ssh settings, else from the cluster."""
+        listed = next((entry for entry in there.nodes if entry.pve_name == node.name), None) if there else None
+        is_first = same_host(node.name, said.name)
         if listed:
             links = listed.links or node.links
-            entry = replace(first if own and first.cluster else listed, links=links)
+            entry = replace(first if is_first and first.cluster else listed, links=links)
         else:
-            entry = rules.entry_for(node, first, said.cluster, first.endpoint if own else self._by_ssh(node.name))
-        if own:
+            entry = rules.entry_for(node, first, said.cluster, first.endpoint if is_first else self._by_ssh(node.name))
+        if is_first:
             self._rename(shown, entry.name)
         return Member(node, entry, listed)
 
     def _by_ssh(self, name: str) -> Endpoint | None:
-        """Return where the user's settings have a host of that name, if they do."""
+        """Return the address that the user's ssh configuration gives for the host *name*, or None."""
         from pvefleet.fleet.ssh.user_config import Typed, ssh_settings
 
         settings = ssh_settings(Typed(name), self.fleet.environment.variables, past_jump=True)
         return settings.endpoint if settings.endpoint.host != name else None
 
     def _rename(self, shown: Sequence[HostKey], name: str) -> None:
-        """Keep the first node's key under its own name: until it was asked there was nothing but its address."""
+        """Store the first node's key under the node's name. Before the login, only its address was known."""
         known = self._known
         for key in shown if shown and shown[0].name != name else ():
             self.keys.remove(key)
             pinned = known.keys(name)
-            if pinned and all(one.base64 != key.base64 for one in pinned):
+            if pinned and all(pinned_key.base64 != key.base64 for pinned_key in pinned):
                 hint = (
                     f"if {name} was reinstalled, remove line {pinned[0].line} of {known.path}; otherwise do not log in"
                 )
@@ -249,21 +255,21 @@ class Logins:
                 self.keys.append(replace(key, name=name))
 
     def _vouch(self, members: Sequence[Member], said: Neighbours) -> None:
-        """Take the keys by which the cluster itself knows its nodes, for those of which none is known."""
+        """For members without a known host key, adopt the keys that the cluster has for them."""
         from pvefleet.fleet.ssh.known_hosts import HostKey
 
         known = self._known
-        for one in members:
-            if not known.keys(one.entry.name):
-                for key in (said.host_keys or {}).get(one.node.name, ()):
+        for member in members:
+            if not known.keys(member.entry.name):
+                for key in (said.host_keys or {}).get(member.node.name, ()):
                     kind, _, blob = key.partition(" ")
-                    self.keys.append(HostKey(one.entry.name, kind, blob))
+                    self.keys.append(HostKey(member.entry.name, kind, blob))
 
     def _visited(self, members: Sequence[Member], peers: Sequence[NodeEntry]) -> list[Member]:
-        """Log in to these nodes side by side, past others if need be."""
+        """Log in to *members* in parallel, through *peers* if necessary, and return them with the results."""
         from pvefleet.fleet.ssh.connect import ssh_nodes
 
-        entries = tuple(one.entry for one in members)
+        entries = tuple(member.entry for member in members)
         nodes = ssh_nodes(
             entries,
             self._inventory((*entries, *peers)),
@@ -275,34 +281,34 @@ class Logins:
             outcomes = self.fleet.fan_out(self._read, nodes=nodes, seconds=QUESTION.max_seconds(SLOW_NODE_SECONDS))
         finally:
             close_all(nodes)
-        made = []
-        for one, outcome in zip(members, outcomes, strict=True):
-            said: Neighbours | None = outcome.value
-            why = _why(outcome.error)
-            if said and not same_host(said.name, one.node.name):
-                why = f"the host at {outcome.via} is {said.name}, not {one.node.name}"
-                said = None
-            pins = [key.fingerprint for key in self.keys if key.name == one.entry.name]
-            via = outcome.via if said else ""
-            made.append(replace(one, said=said, via=via, why=why, pinned=pins[0] if pins else ""))
-        return made
+        visited = []
+        for member, outcome in zip(members, outcomes, strict=True):
+            view: Neighbours | None = outcome.value
+            failure = _why(outcome.error)
+            if view and not same_host(view.name, member.node.name):
+                failure = f"the host at {outcome.via} is {view.name}, not {member.node.name}"
+                view = None
+            pins = [key.fingerprint for key in self.keys if key.name == member.entry.name]
+            via = outcome.via if view else ""
+            visited.append(replace(member, said=view, via=via, why=failure, pinned=pins[0] if pins else ""))
+        return visited
 
     def _inventory(self, entries: Sequence[NodeEntry]) -> Inventory:
         clusters = tuple(
-            ClusterEntry(name, False, tuple(one for one in entries if one.cluster == name), self.fleet.policy)
-            for name in dict.fromkeys(one.cluster for one in entries)
+            ClusterEntry(name, False, tuple(entry for entry in entries if entry.cluster == name), self.fleet.policy)
+            for name in dict.fromkeys(entry.cluster for entry in entries)
         )
         return replace(self.inventory, clusters=clusters, gateways=(*self.inventory.gateways, *self.gateways))
 
 
 def opened(fleet: Fleet, inventory: Inventory, name: str) -> Fleet:
-    """Return the cluster of that name in *inventory* as the command line would open it."""
+    """Return a fleet for the cluster *name* in *inventory*, as the command line would create it."""
     from pvefleet.fleet.ssh.connect import ssh_nodes
 
-    cluster = next(one for one in inventory.clusters if one.name == name)
+    cluster = next(cluster for cluster in inventory.clusters if cluster.name == name)
 
-    def opener(some: Sequence[NodeEntry]) -> tuple[Node, ...]:
-        return ssh_nodes(some, inventory, passphrase=fleet.passphrase, peers=cluster.nodes)
+    def opener(entries: Sequence[NodeEntry]) -> tuple[Node, ...]:
+        return ssh_nodes(entries, inventory, passphrase=fleet.passphrase, peers=cluster.nodes)
 
     return replace(
         fleet,
@@ -317,7 +323,7 @@ def opened(fleet: Fleet, inventory: Inventory, name: str) -> Fleet:
 
 
 def pin(inventory: Inventory, keys: Sequence[HostKey]) -> None:
-    """Write host keys into the inventory's file."""
+    """Append *keys* to the inventory's known_hosts file."""
     from pvefleet.fleet.ssh import hostkeys
 
     for key in keys:

@@ -1,4 +1,4 @@
-"""The report of ``cluster.discover``: which nodes were found, and what hosts.toml says of them from now on."""
+"""The report of ``cluster.discover``: the nodes that were found, and the changes to hosts.toml."""
 
 from __future__ import annotations
 
@@ -10,37 +10,37 @@ from pvefleet.core.errors import ExitCode
 
 
 class DiscoveryState(StrEnum):
-    """What became of hosts.toml."""
+    """The result for hosts.toml."""
 
     WOULD = "would"
-    """It is shown, and not written."""
+    """The changes are shown but have not been written."""
     WRITTEN = "written"
     SAME = "same"
-    """It says all of it already."""
+    """The file is already up to date."""
 
 
 class Listed(StrEnum):
-    """What hosts.toml had of a node."""
+    """How a node was listed in hosts.toml before the discovery."""
 
     NEW = "new"
-    """Nothing."""
+    """The node was not listed."""
     CHANGED = "changed"
-    """Something else than what holds now."""
+    """The node was listed with outdated settings."""
     SAME = "same"
     NO_MEMBER = "no-member"
-    """It lists the node, and the cluster does not. Nothing is taken out: the node may be about to join."""
+    """The node is listed but is not a cluster member. It is not removed, because it may be about to join."""
 
 
 @dataclass(frozen=True, slots=True)
 class DiscoveredNode:
-    """One node.
+    """A node of the cluster or of hosts.toml.
 
     Attributes:
-        name: its name in hosts.toml.
-        listed: what hosts.toml had of it.
-        address: where a login from here has worked; empty where none has.
-        fingerprint: of a host key that is pinned now, or would be; empty where one was pinned before, or none is known.
-        note: what an operator should know.
+        name: the node's name in hosts.toml.
+        listed: how the node was listed in hosts.toml.
+        address: the route of a successful login; empty if no login succeeded.
+        fingerprint: of the host key that was or would be pinned; empty if one was already pinned or none is known.
+        note: additional information for the operator.
     """
 
     name: str
@@ -52,15 +52,15 @@ class DiscoveredNode:
 
 @dataclass(frozen=True, slots=True)
 class DiscoveryReport:
-    """What was found.
+    """The result of discovering a cluster.
 
     Attributes:
-        cluster: its name.
-        path: the hosts.toml that is meant.
+        cluster: the cluster's name.
+        path: the path of hosts.toml.
         state: see :class:`DiscoveryState`.
-        nodes: those of the cluster, in its order, then those that only hosts.toml has.
-        lines: the file as it is now, or would be; of one that was there before, the difference.
-        status: the first status after that; None where none was asked for.
+        nodes: the members in the cluster's order, then the nodes that are only in hosts.toml.
+        lines: the new or proposed content of the file; a diff if the file existed before.
+        status: the cluster's status after the discovery; None if it was not requested.
     """
 
     cluster: str
@@ -72,5 +72,5 @@ class DiscoveryReport:
 
     @property
     def exit_code(self) -> ExitCode:
-        """That of the status."""
+        """The exit code of the status, or 0 if there is none."""
         return self.status.exit_code if self.status else ExitCode.OK

@@ -1,4 +1,4 @@
-"""Text of ``cluster.discover``: the nodes, the file, and then the status."""
+"""Print the result of ``cluster.discover``: the nodes, the file, and then the status."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ _KEYS_ALONE = "{} is already up to date; the SSH host keys above would be truste
 
 
 def print_discovery(report: DiscoveryReport, console: Console) -> None:
-    """Print what was found; the file only before it is written."""
+    """Print the discovery report. The file's content is shown only before it is written."""
     if report.state is not DiscoveryState.WRITTEN:
         _print_nodes(report, console)
         console.print()
-    keys_alone = report.state is DiscoveryState.WOULD and not report.lines
-    told = _KEYS_ALONE if keys_alone else _FILE[report.state]
-    console.print(Text(told.format(report.path)), soft_wrap=True)
+    only_keys = report.state is DiscoveryState.WOULD and not report.lines
+    template = _KEYS_ALONE if only_keys else _FILE[report.state]
+    console.print(Text(template.format(report.path)), soft_wrap=True)
     if report.state is DiscoveryState.WOULD and report.lines:
         console.print()
         for line in report.lines:

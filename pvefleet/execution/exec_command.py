@@ -1,4 +1,4 @@
-"""``cluster.exec``: one plain command on many nodes."""
+"""``cluster.exec``: run one shell command on several nodes."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pvefleet.fleet.fleet import Fleet
 
 
 def execute(fleet: Fleet, command: str, seconds: str) -> ExecReport:
-    """Run *command*, or what stands after ``--``, through the node's ``/bin/sh`` on every target, side by side."""
+    """Run *command*, or the text after ``--``, with ``/bin/sh`` on all targets in parallel."""
     if bool(command) == bool(fleet.remainder):
         raise UsageError(
             "cluster.exec requires exactly one command, either after -- or with --command",

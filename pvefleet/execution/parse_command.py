@@ -1,4 +1,4 @@
-"""``parse``: the parsers, for scripts."""
+"""``parse``: make the parsers available to scripts."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MAX_INPUT = 20_000_000
 
 @dataclass(frozen=True, slots=True)
 class Parsed:
-    """What a parser makes of a text, in the shape of jc: the document is that and nothing else."""
+    """A parser's result in jc's format. The JSON document consists only of *value*."""
 
     listed: ClassVar[str] = "value"
 
@@ -26,10 +26,10 @@ class Parsed:
 
 
 def parsed(name: str) -> Parsed:
-    """Return what the parser of that name reads in the standard input."""
+    """Parse standard input with the parser called *name*."""
     if name not in parsers.names():
-        near = get_close_matches(name, parsers.names(), 1)
-        hint = f"did you mean {near[0]}?" if near else f"available parsers: {', '.join(parsers.names())}"
+        matches = get_close_matches(name, parsers.names(), 1)
+        hint = f"did you mean {matches[0]}?" if matches else f"available parsers: {', '.join(parsers.names())}"
         raise UsageError(f"unknown parser {name!r}", hint=hint)
     text = read_piped(MAX_INPUT)
     if text is None:

@@ -1,4 +1,4 @@
-"""The report of ``cluster.exec``: what one plain command did on each node."""
+"""The report of ``cluster.exec``: the result of one shell command on each node."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from pvefleet.core.node import CommandResult, Outcome
 
 @dataclass(frozen=True, slots=True)
 class Execution:
-    """One node's share.
+    """The command's result on one node.
 
     Attributes:
-        node: its name.
-        via: how it was reached.
-        exit: the command's exit status; None where it is not known.
-        stdout, stderr: what it printed, undecodable bytes replaced.
-        error: why the node gave no result; empty where it did.
-        hint: what to do about that.
-        seconds: how long it took.
+        node: the node's name.
+        via: the route by which the node was reached.
+        exit: the command's exit status; None if it is unknown.
+        stdout, stderr: the command's output, with undecodable bytes replaced.
+        error: why there is no result; empty if there is one.
+        hint: what to do about the error.
+        seconds: the duration.
     """
 
     node: str
@@ -35,12 +35,12 @@ class Execution:
 
 @dataclass(frozen=True, slots=True)
 class ExecReport:
-    """All nodes, in the order they were named.
+    """The command's result on each node, in the order in which the nodes were named.
 
     Attributes:
-        command: what was run.
+        command: the command that was run.
         nodes: one entry per node.
-        exit_code: 0 it ended well everywhere, 22 an outcome is unknown, 11 no node was reached, else 20.
+        exit_code: 0 if it succeeded on all nodes, 22 if an outcome is unknown, 11 if no node was reached, else 20.
     """
 
     command: str
@@ -49,7 +49,7 @@ class ExecReport:
 
 
 def exec_report(command: str, outcomes: Sequence[Outcome[CommandResult]]) -> ExecReport:
-    """Return the report of *command* from what became of it on each node."""
+    """Build the report for *command* from its outcome on each node."""
     codes: list[ExitCode] = []
     rows = []
     for outcome in outcomes:

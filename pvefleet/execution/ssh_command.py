@@ -1,4 +1,4 @@
-"""``node.ssh``: finds the way to a node that works now, and leaves the rest to the system's own ``ssh``."""
+"""``node.ssh``: find a working route to a node, then hand over to the system's ``ssh``."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def open_shell(fleet: Fleet, node: str) -> NoReturn:
-    """Become an ``ssh`` that opens a shell on the one target, or runs there what stands after ``--``."""
+    """Replace this process with an ``ssh`` that opens a shell on the single target, or runs the text after ``--``."""
     inventory = fleet.inventory
     if inventory is None:
         hint = f"use ssh directly: ssh root@{_address(fleet.nodes[0], node)}"
@@ -33,7 +33,7 @@ def open_shell(fleet: Fleet, node: str) -> NoReturn:
     through = "".join(f" via {stop.name}" for stop in reversed(way[:-1]))
     present_aside(f"connecting to {entry.name} at {way[-1].endpoint}{through}")
     given_away()
-    # Python ignores it, and ssh would as well.
+    # Python ignores SIGPIPE, and ssh would inherit that setting.
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     try:
         os.execvp("ssh", ssh_argv(way, inventory.known_hosts, fleet.remainder))
@@ -43,7 +43,7 @@ def open_shell(fleet: Fleet, node: str) -> NoReturn:
 
 
 def _way(fleet: Fleet, inventory: Inventory, entry: NodeEntry) -> tuple[Stop, ...]:
-    """Return the way on which a login works now."""
+    """Return the hops of a route on which a login currently works."""
     if fleet.stands_on:
         from pvefleet.fleet.ssh.openssh import stops
 
@@ -57,7 +57,7 @@ def _way(fleet: Fleet, inventory: Inventory, entry: NodeEntry) -> tuple[Stop, ..
 
 
 def _address(here: Node, name: str) -> str:
-    """Return where corosync on this node finds another one, whose name nobody may know; else the name."""
+    """Return the address of node *name* in the local corosync.conf, or else *name*. Node names may not resolve."""
     with suppress(NodeError, NotUnderstood):
         return next((entry.endpoint.host for entry in meant(name, own_cluster(here).nodes)), name)
     return name

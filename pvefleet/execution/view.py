@@ -1,4 +1,4 @@
-"""Output of ``cluster.exec``: every line with its node in front, errors and exit statuses named."""
+"""Print the output, errors and exit statuses of ``cluster.exec``."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pvefleet.execution.report import ExecReport, Execution
 
 
 def print_execution(report: ExecReport, console: Console) -> None:
-    """Print what each node said, line by line behind its name, in the order the nodes were named."""
+    """Print each node's output with the node's name before every line, in the order in which nodes were named."""
     width = max(len(row.node) for row in report.nodes)
     for row in report.nodes:
         for line in _lines(row):

@@ -1,4 +1,4 @@
-"""``cluster.logs``: one look at the journals, or a look every two seconds until interrupted."""
+"""``cluster.logs``: read the nodes' system journals once, or every two seconds until interrupted."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ from pvefleet.logs.report import LogsReport
 
 UNITS = ("corosync", "pve-cluster", "pve-ha-crm", "pve-ha-lrm", "watchdog-mux")
 _SECONDS = 20.0
-"""Limit of one look at a node's journal."""
+"""The timeout for reading one node's journal."""
 
-# The exit status is journalctl's, not that of gzip behind it: it takes the way of descriptor 4.
+# File descriptor 4 carries the exit status of journalctl past gzip, whose status the pipeline would otherwise have.
 _SCRIPT = r"""
 export TZ=UTC
 exec 3>&1
@@ -39,7 +39,7 @@ exit "$status"
 _PACKED = b"\x1f\x8b"
 _POLL_SECONDS = 2.0
 _SINCE, _LINES = "1h", "500"
-"""What is looked for where nobody says."""
+"""The defaults of ``--since`` and ``--lines``."""
 _MOST_LINES = 100_000
 _AGE = re.compile(r"\d+\s*(?:s|sec|m|min|h|d|w)\Z")
 _MOMENT = re.compile(
@@ -48,13 +48,13 @@ _MOMENT = re.compile(
 
 
 def query(*, unit: str, since: str, grep: str, lines: str) -> Query:
-    """Return what the options of a command line ask for; one that is empty was not given."""
+    """Validate the command-line options and return the query. An empty option was not given."""
     chosen = bool(since or grep or lines)
     since, lines = since or _SINCE, lines or _LINES
-    units = tuple(one.strip() for one in unit.split(",") if one.strip()) if unit else UNITS
-    for one in units:
-        if not re.match(r"[A-Za-z0-9][A-Za-z0-9@:._\\-]*\Z", one):
-            raise UsageError(f"--unit must be a list of systemd unit names, not {one!r}")
+    units = tuple(name.strip() for name in unit.split(",") if name.strip()) if unit else UNITS
+    for name in units:
+        if not re.match(r"[A-Za-z0-9][A-Za-z0-9@:._\\-]*\Z", name):
+            raise UsageError(f"--unit must be a list of systemd unit names, not {name!r}")
     if _AGE.match(since):
         when = f"-{since.replace(' ', '')}"
     elif _MOMENT.match(since):
@@ -72,7 +72,7 @@ def _ask(node: Node, query: Query, clock: Callable[[], float]) -> LogAnswer:
     result = script(node, _SCRIPT, *query.arguments(), timeout=_SECONDS)
     received = clock()
     output: IO[bytes] = io.BytesIO(result.stdout)
-    # What is not packed is no answer, such as a login's greeting before it: it is kept, and not understood later.
+    # Uncompressed output, for example after a login banner, is invalid. Keep it; parsing reports the error later.
     if result.stdout.startswith(_PACKED):
         output = io.BufferedReader(gzip.GzipFile(fileobj=output))
         try:
@@ -86,28 +86,28 @@ def _ask(node: Node, query: Query, clock: Callable[[], float]) -> LogAnswer:
 
 
 def look(fleet: Fleet, asked: Query) -> LogsReport:
-    """Read every target's journal once, or a recording of that, and return the merged messages."""
+    """Read every target's journal once, or replay a recording, and return the merged messages."""
     if fleet.offline is not None:
         hint = f"read the logs from the live nodes: {PROGRAM} cluster.logs"
         raise UsageError("a black box or a configuration backup contains no system logs", hint=hint)
     if fleet.replay is not None:
-        seen = log_recording.load(fleet.replay, asked)
+        poll = log_recording.load(fleet.replay, asked)
     else:
         clock = fleet.environment.clock
         answers = fleet.fan_out(lambda node: _ask(node, asked, clock), nodes=fleet.target_nodes(), seconds=_SECONDS)
-        seen = LogLook(answers, fleet.cluster, fleet.environment.timestamp())
+        poll = LogLook(answers, fleet.cluster, fleet.environment.timestamp())
         if fleet.record is not None:
-            log_recording.save(asked, seen, fleet.record)
-    logs = [understood(answer) for answer in seen.answers]
-    return logs_report(asked, logs, cluster=seen.cluster, taken_at=seen.taken_at)
+            log_recording.save(asked, poll, fleet.record)
+    logs = [understood(answer) for answer in poll.answers]
+    return logs_report(asked, logs, cluster=poll.cluster, taken_at=poll.taken_at)
 
 
 def follow(fleet: Fleet, asked: Query) -> Iterator[LogsReport]:
-    """Yield a report with the messages that are new since the last one, for ever; the caller stops by interrupting."""
+    """Yield reports with the messages that are new since the previous report, until the caller is interrupted."""
     if fleet.replay is not None or fleet.record is not None:
         raise UsageError("--follow cannot be combined with --record or --replay", hint="omit --follow")
     last: dict[str, tuple[int, frozenset[str]]] = {}
-    told: dict[str, str] = {}
+    previous_errors: dict[str, str] = {}
 
     def work(node: Node) -> LogAnswer:
         since = f"@{last[node.name][0] / 1e6:.6f}" if node.name in last else asked.since
@@ -117,22 +117,31 @@ def follow(fleet: Fleet, asked: Query) -> Iterator[LogsReport]:
         outcomes = fleet.fan_out(work, nodes=fleet.target_nodes(), seconds=_SECONDS)
         logs = [_new(understood(outcome), last) for outcome in outcomes]
         report = logs_report(asked, logs, cluster=fleet.cluster, taken_at=fleet.environment.timestamp())
-        yield replace(report, nodes=tuple(replace(one, told=told.get(one.node) == one.error) for one in report.nodes))
-        told = {one.node: one.error for one in report.nodes}
-        # What comes from now on is all of it new.
+        yield replace(
+            report,
+            nodes=tuple(
+                replace(source, told=previous_errors.get(source.node) == source.error) for source in report.nodes
+            ),
+        )
+        previous_errors = {source.node: source.error for source in report.nodes}
+        # All later messages are new, so none of them may be hidden.
         asked = replace(asked, chosen=True)
         fleet.environment.pause(_POLL_SECONDS)
 
 
 def _new(outcome: Outcome[NodeLog], last: dict[str, tuple[int, frozenset[str]]]) -> Outcome[NodeLog]:
-    """Drop what was shown already: messages of the last moment come again, by their time and text they are known."""
+    """Remove messages that were already shown. Those with the last timestamp are read again, and matched by text."""
     log = outcome.value
     if log is None:
         return outcome
-    moment, shown = last.get(outcome.node, (-1, frozenset()))
-    fresh = [one for one in log if one.realtime > moment or (one.realtime == moment and one.text not in shown)]
+    last_time, shown = last.get(outcome.node, (-1, frozenset()))
+    fresh = [
+        message
+        for message in log
+        if message.realtime > last_time or (message.realtime == last_time and message.text not in shown)
+    ]
     if fresh:
         newest = fresh[-1].realtime
-        texts = frozenset(one.text for one in fresh if one.realtime == newest)
-        last[outcome.node] = (newest, texts | shown if newest == moment else texts)
+        texts = frozenset(message.text for message in fresh if message.realtime == newest)
+        last[outcome.node] = (newest, texts | shown if newest == last_time else texts)
     return Outcome(outcome.node, NodeLog(fresh, log.offset), None, outcome.seconds, outcome.via)

@@ -1,4 +1,4 @@
-"""Journals of many nodes: read on each, merged by corrected time. Needs neither quorum nor pmxcfs."""
+"""Parse the system journals of several nodes and merge them by corrected time. This needs neither quorum nor pmxcfs."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ from pvefleet.core.node import Outcome
 from pvefleet.logs.report import LogLine, LogSource, LogsReport
 
 _NO_MATCH = 1
-"""So journalctl -g ends where nothing matches; its errors have a text on standard error."""
+"""The exit status of ``journalctl -g`` if nothing matches. A real error also prints to standard error."""
 _BLOCK = 1000
 
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """What is looked for: the newest *lines* of each node, *since* a time as systemd writes it, such as ``-1h``.
+    """Selects the newest *lines* messages of each node, *since* a time in systemd's syntax, such as ``-1h``.
 
-    *chosen*: has somebody said how much they want to see? It changes nothing of what is read.
+    *chosen* is True if the operator specified how much to show. It does not affect what is read.
     """
 
     units: tuple[str, ...]
@@ -38,9 +38,9 @@ class Query:
     chosen: bool = field(default=True, compare=False)
 
     def arguments(self) -> tuple[str, ...]:
-        """Return the arguments of ``journalctl``; one message more is asked for, to tell that there are more.
+        """Return the arguments for ``journalctl``. One extra message is requested, to detect that there are more.
 
-        With a pattern the newest come first in any case: only some releases turn them round by themselves.
+        With a pattern, reverse order is requested explicitly, because only some systemd releases imply it.
         """
         units = tuple(part for unit in self.units for part in ("-u", unit))
         pattern = ("-r", "-g", self.grep) if self.grep else ()
@@ -48,27 +48,27 @@ class Query:
 
 
 class Message(NamedTuple):
-    """One message as it is kept: a tuple, which JSON has a form for."""
+    """A log message. It is a tuple, so that it can be stored as JSON."""
 
     realtime: int
-    """By the node's clock, in microseconds since the epoch."""
+    """Microseconds since the epoch, by the node's clock."""
     program: str
     priority: int | None
     text: str
 
 
 class NodeLog:
-    """What one node's journal gave, the oldest message first; packed, as there may be a hundred thousand of them.
+    """The messages of one node, oldest first. They are stored compressed, because there may be 100,000 of them.
 
-    *offset* is the node's clock minus ours, in seconds.
+    *offset* is the node's clock minus the local clock, in seconds.
     """
 
     def __init__(self, messages: Iterable[Message], offset: float, *, newest_first: bool = False) -> None:
         self.offset = offset
         self.count = 0
         self._blocks: list[bytes] = []
-        rest = iter(messages)
-        while block := list(islice(rest, _BLOCK)):
+        remaining = iter(messages)
+        while block := list(islice(remaining, _BLOCK)):
             self.count += len(block)
             self._blocks.append(zlib.compress(json.dumps(block[::-1] if newest_first else block).encode(), 1))
         if newest_first:
@@ -81,12 +81,12 @@ class NodeLog:
 
 @dataclass(frozen=True, slots=True)
 class LogAnswer:
-    """What a node answered, undigested.
+    """A node's unparsed response.
 
     Attributes:
-        output: what journalctl printed, open at its beginning.
-        complaint: what it said on standard error.
-        sent, received: our own clock around it, in seconds since the epoch.
+        output: the standard output of journalctl, positioned at its start.
+        complaint: the standard error of journalctl.
+        sent, received: the local time before and after the request, in seconds since the epoch.
     """
 
     exit: int
@@ -98,7 +98,7 @@ class LogAnswer:
 
     @property
     def fingerprint(self) -> ClusterFingerprint:
-        """Which cluster the node is in, by its authkey."""
+        """The fingerprint of the node's cluster, based on its authkey."""
         _, _, authkey = self.output.readline().decode("ascii", "replace").partition(" ")
         self.output.seek(0)
         return ClusterFingerprint(authkey.strip())
@@ -106,7 +106,7 @@ class LogAnswer:
 
 @dataclass(frozen=True, slots=True)
 class LogLook:
-    """What the nodes answered at one time; of which cluster, and when, an older recording does not know."""
+    """The responses of all nodes to one poll. In older recordings, *cluster* and *taken_at* are empty."""
 
     answers: Sequence[Outcome[LogAnswer]]
     cluster: str = ""
@@ -114,20 +114,20 @@ class LogLook:
 
 
 def understood(outcome: Outcome[LogAnswer]) -> Outcome[NodeLog]:
-    """Return a node's messages, or why there are none: not reached, journalctl failed, output not understood."""
+    """Parse a node's messages. The outcome is an error if the node was unreachable or journalctl or parsing failed."""
     answer = outcome.value
     if answer is None:
         return Outcome(outcome.node, None, outcome.error, outcome.seconds, outcome.via)
-    said = answer.complaint.decode("utf-8", "replace").strip()
+    stderr = answer.complaint.decode("utf-8", "replace").strip()
     log, error = None, None
     with answer.output as output:
         lines = (line.decode("utf-8", "replace") for line in output)
-        if answer.exit != 0 and (answer.exit != _NO_MATCH or said):
-            why = said or f"exit status {answer.exit}"
-            error = NodeError(outcome.node, f"journalctl failed on {outcome.node}: {why}")
+        if answer.exit != 0 and (answer.exit != _NO_MATCH or stderr):
+            reason = stderr or f"exit status {answer.exit}"
+            error = NodeError(outcome.node, f"journalctl failed on {outcome.node}: {reason}")
         else:
             try:
-                # The script has hardly begun when it reads the clock: the way there is the smaller part of the doubt.
+                # The script reads the clock first, so that time is closer to the request than to the response.
                 offset = float(next(lines, "").split()[0]) - min(answer.sent + 0.05, answer.received)
                 messages = map(_message, journal_json.read_lines(lines))
                 log = NodeLog(messages, offset, newest_first=answer.newest_first)
@@ -143,7 +143,7 @@ def _message(entry: JournalEntry) -> Message:
 
 
 class _Merged:
-    """The newest messages of each node in the order in which they happened, unpacked while one goes through them."""
+    """The newest messages of each node in chronological order. They are decompressed during iteration."""
 
     def __init__(self, logs: Sequence[tuple[str, NodeLog]], most: int) -> None:
         self._logs = logs
@@ -153,7 +153,7 @@ class _Merged:
         return merge(*(self._lines(node, log) for node, log in self._logs), key=attrgetter("when"))
 
     def _lines(self, node: str, log: NodeLog) -> Iterator[LogLine]:
-        # A clock that is right within the measurement's doubt is left alone: its own order is the better one.
+        # Do not correct an offset within the measurement error: the node's own timestamps then give a better order.
         shift = log.offset if abs(log.offset) > 0.5 else 0.0
         for realtime, program, priority, text in islice(log, max(0, log.count - self._most), None):
             yield LogLine(round(realtime / 1e6 - shift, 6), node, program, priority, text)
@@ -162,7 +162,7 @@ class _Merged:
 def logs_report(
     query: Query, outcomes: Sequence[Outcome[NodeLog]], *, cluster: str = "", taken_at: str = ""
 ) -> LogsReport:
-    """Return the messages of all nodes in the order in which they happened."""
+    """Build a report with the messages of all nodes in chronological order."""
     sources = []
     for outcome in outcomes:
         log = outcome.value

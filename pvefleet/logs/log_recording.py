@@ -1,6 +1,6 @@
-"""Recordings of journals: what every node answered, in a folder, so that ``cluster.logs`` can be made again from files.
+"""Save the nodes' journal output to a directory and load it again, so that ``cluster.logs`` can be replayed.
 
-``DIR/logs.json`` holds the question and the frame, ``DIR/NODE/journal.out`` and ``.err`` what the node printed.
+``DIR/logs.json`` holds the query and the metadata. ``DIR/NODE/journal.out`` and ``.err`` hold each node's output.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ _FRAME = "logs.json"
 
 
 def save(asked: Query, look: LogLook, folder: Path) -> None:
-    """Write what the nodes answered to *folder*, which must not hold anything yet."""
+    """Write the nodes' responses to *folder*, which must be empty or missing."""
     try:
         begin(folder)
         nodes = [_save_node(outcome, folder) for outcome in look.answers]
-        cluster = of_nodes([one.value.fingerprint for one in look.answers if one.value])
+        cluster = of_nodes([outcome.value.fingerprint for outcome in look.answers if outcome.value])
         frame = {
             "format": _FORMAT,
             "fingerprint": cluster.text,
@@ -42,18 +42,18 @@ def save(asked: Query, look: LogLook, folder: Path) -> None:
 
 
 def load(folder: Path, asked: Query) -> LogLook:
-    """Return what the nodes answered, when they were asked the same."""
+    """Load the nodes' responses from *folder*. The recording must have been made with the query *asked*."""
     try:
         frame = limits.read_frame(folder / _FRAME)
         if frame["format"] != _FORMAT:
             raise UsageError(f"the recording in {folder} has an unsupported format ({frame['format']})")
-        was = frame["asked"]
-        then = Query(tuple(was["units"]), str(was["since"]), str(was["grep"]), int(was["lines"]))
-        if asked != then:
+        options = frame["asked"]
+        recorded = Query(tuple(options["units"]), str(options["since"]), str(options["grep"]), int(options["lines"]))
+        if asked != recorded:
             raise UsageError(
                 f"the recording in {folder} was made with different options",
-                hint=f"use the recorded options: units {','.join(then.units)}, since {then.since}, "
-                f"grep {then.grep!r}, lines {then.lines}",
+                hint=f"use the recorded options: units {','.join(recorded.units)}, since {recorded.since}, "
+                f"grep {recorded.grep!r}, lines {recorded.lines}",
             )
         answers = tuple(_load_node(folder, node) for node in frame["nodes"])
         return LogLook(answers, str(frame.get("cluster", "")), str(frame.get("taken_at", "")))
@@ -69,12 +69,12 @@ def _save_node(outcome: Outcome[LogAnswer], folder: Path) -> dict[str, Any]:
         frame["error"] = error_frame(outcome.error)
     answer = outcome.value
     if answer is not None:
-        place = folder / outcome.node
-        write_file(place / "journal.out", b"")
-        with (place / "journal.out").open("wb") as file:
+        directory = folder / outcome.node
+        write_file(directory / "journal.out", b"")
+        with (directory / "journal.out").open("wb") as file:
             copyfileobj(answer.output, file)
         answer.output.seek(0)
-        write_file(place / "journal.err", answer.complaint)
+        write_file(directory / "journal.err", answer.complaint)
         frame |= {"exit": answer.exit, "sent": answer.sent, "received": answer.received}
         frame["newest_first"] = answer.newest_first
     return frame

@@ -1,4 +1,4 @@
-"""The report of ``cluster.logs``: messages of many nodes in the order in which they happened."""
+"""The report of ``cluster.logs``: the messages of several nodes in chronological order."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ class LogLine:
     """One message.
 
     Attributes:
-        when: by our clock, seconds since the epoch: the node's time less what its clock is off.
+        when: seconds since the epoch, corrected from the node's clock to the local clock.
         node: the node's name in hosts.toml.
-        program: who says it.
-        priority: 0 (emergency) to 7 (debug); None where none is stated.
+        program: the program that logged the message.
+        priority: 0 (emergency) to 7 (debug); None if the message has none.
         message: the text.
     """
 
@@ -29,15 +29,15 @@ class LogLine:
 
 @dataclass(frozen=True, slots=True)
 class LogSource:
-    """One node's share.
+    """The result of reading one node's journal.
 
     Attributes:
-        node: its name.
-        lines: how many messages came from it.
-        cut: did it have more than were asked for?
-        clock_offset_seconds: what its times were corrected by; None where it was not read.
-        error: why nothing came; empty where it was read.
-        told: has the report before this one (``--follow``) said the same of it?
+        node: the node's name.
+        lines: the number of messages from this node.
+        cut: whether the node had more messages than were requested.
+        clock_offset_seconds: the offset by which timestamps were corrected; None if the node was not read.
+        error: why the node was not read; empty if it was.
+        told: with ``--follow``, whether the previous report had the same value of *error* for this node.
     """
 
     node: str
@@ -53,12 +53,12 @@ class LogsReport:
     """All messages, the oldest first.
 
     Attributes:
-        units: what was asked for.
-        since: from when on, as it was asked for.
+        units: the requested systemd units.
+        since: the requested start time.
         lines: the messages.
-        nodes: what came from where.
-        exit_code: 0; 4 where a node was not read; 11 where none was.
-        chosen: was it said how much is wanted (``--since``, ``--grep``, ``--lines``)? If not, a terminal shows the end.
+        nodes: the result for each node.
+        exit_code: 0, or 4 if a node was not read, or 11 if no node was read.
+        chosen: whether ``--since``, ``--grep`` or ``--lines`` was given. If not, a terminal shows only the last lines.
         cluster: the cluster's name in hosts.toml; empty on a node.
         taken_at: when the journals were read, UTC ISO 8601; empty in recordings of older versions.
     """

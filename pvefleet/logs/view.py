@@ -1,4 +1,4 @@
-"""Messages of many nodes: time, node, program, text."""
+"""Print the messages of several nodes, each with its time, node and program."""
 
 from __future__ import annotations
 
@@ -15,26 +15,26 @@ from pvefleet.views.untrusted_text import one_line
 from pvefleet.views.words import count
 
 _STYLE: dict[int | None, str] = {0: "bad", 1: "bad", 2: "bad", 3: "bad", 4: "warn"}
-"""By priority."""
+"""The style for each message priority."""
 _OF_NODES = ("cyan", "magenta", "green", "bright_blue", "bright_magenta", "bright_cyan")
-"""By the node's place among those that were asked; red and yellow are for what is wrong."""
+"""Node colors, assigned in the order of the nodes. Red and yellow are reserved for errors and warnings."""
 _AT_ONCE = 1000
 _END = 50
-"""So many messages a terminal shows where nobody says how much they want."""
+"""The number of messages that a terminal shows unless the operator specifies how much to show."""
 
 
 def print_logs(report: LogsReport, console: Console) -> Iterator[None]:
-    """Print the messages, each on a line of its own that is never wrapped, then what is missing."""
+    """Print one unwrapped line per message, then notes about missing nodes and omitted messages."""
     width = max((len(source.node) for source in report.nodes), default=0)
     colours = {source.node: colour for source, colour in zip(report.nodes, cycle(_OF_NODES), strict=False)}
-    # Rich takes a pipe for a terminal where FORCE_COLOR says so.
+    # Ask the file itself: rich treats a pipe as a terminal if FORCE_COLOR is set.
     brief = console.file.isatty() and not report.chosen
     older = max(0, sum(source.lines for source in report.nodes) - _END) if brief else 0
     lines = iter(report.lines)
     errors = sum(1 for line in islice(lines, older) if _STYLE.get(line.priority) == "bad")
-    while some := tuple(islice(lines, _AT_ONCE)):
-        # A text of rich's for each would take a minute.
-        console.print(Segments(_segments(some, width, colours, console)), soft_wrap=True)
+    while batch := tuple(islice(lines, _AT_ONCE)):
+        # Use segments, because creating a rich Text for each message would take a minute.
+        console.print(Segments(_segments(batch, width, colours, console)), soft_wrap=True)
         yield
     for source in report.nodes:
         if source.error and not source.told:
@@ -49,11 +49,13 @@ def print_logs(report: LogsReport, console: Console) -> Iterator[None]:
 
 
 def _not_shown(nodes: Sequence[LogSource], older: int, errors: int) -> str:
-    most = max(source.lines for source in nodes)
-    among = f", including {count(errors, 'error')}" if errors else ""
+    max_lines = max(source.lines for source in nodes)
+    including = f", including {count(errors, 'error')}" if errors else ""
     if any(source.cut for source in nodes):
-        return f"more than {count(older, 'older message')} not shown{among}; use --lines {10 * most} to see more"
-    return f"{count(older, 'older message')} not shown{among}; use --lines {most} to see all"
+        return (
+            f"more than {count(older, 'older message')} not shown{including}; use --lines {10 * max_lines} to see more"
+        )
+    return f"{count(older, 'older message')} not shown{including}; use --lines {max_lines} to see all"
 
 
 def _timestamp(seconds: float) -> str:

@@ -1,4 +1,4 @@
-"""``node.prepare``: looks, plans, asks, then prepares one node after another."""
+"""``node.prepare``: inspect, plan, confirm, then prepare the nodes one at a time."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ _STOPS = frozenset({PrepareState.REVERTED, PrepareState.NEEDS_HANDS})
 
 
 def prepare(fleet: Fleet, *, key_file: str, plan: bool, yes: bool) -> PrepareReport:
-    """Install the operator's key on the targets, one after another; the first failure stops the rest.
+    """Install the operator's key on the targets, one at a time. The first failure stops the remaining nodes.
 
-    Without a *key_file* it is the public key beside the identity in hosts.toml.
+    Without a *key_file*, use the ``.pub`` file of the identity in hosts.toml.
     """
     keys = {entry.name: _public_key(entry, key_file) for entry in fleet.targets}
     label = ", ".join(sorted({_label(key) for key in keys.values()}))
-    looks = _look(fleet, keys)
-    plans = tuple(local_key.planned(found) for found in looks)
+    current_settings = _look(fleet, keys)
+    plans = tuple(local_key.planned(settings) for settings in current_settings)
     report = PrepareReport(fleet.cluster, label, plans, planned=True)
     changes = [row.node for row in plans if row.state is PrepareState.WOULD]
     if plan or not changes:
@@ -38,12 +38,12 @@ def prepare(fleet: Fleet, *, key_file: str, plan: bool, yes: bool) -> PrepareRep
     question = f"Change the sshd configuration on {', '.join(changes)} in cluster {fleet.cluster}?"
     consent(question, yes=yes, environment=fleet.environment)
     rows: list[PrepareRow] = []
-    for entry, node, found in zip(fleet.targets, fleet.target_nodes(), looks, strict=True):
+    for entry, node, settings in zip(fleet.targets, fleet.target_nodes(), current_settings, strict=True):
         if any(row.state in _STOPS for row in rows):
             rows.append(PrepareRow(entry.name, PrepareState.NOT_TRIED, "an earlier node failed"))
             continue
-        again = partial(fleet.connect_again, entry)
-        rows.append(local_key.prepare(node, found, user=entry.user, key=keys[entry.name], login_again=again))
+        login_again = partial(fleet.connect_again, entry)
+        rows.append(local_key.prepare(node, settings, user=entry.user, key=keys[entry.name], login_again=login_again))
     return PrepareReport(fleet.cluster, label, tuple(rows), planned=False)
 
 
@@ -54,11 +54,11 @@ def _look(fleet: Fleet, keys: dict[str, str]) -> tuple[LoginFiles, ...]:
         nodes=fleet.target_nodes(),
         seconds=_LOOK_SECONDS,
     )
-    looks = []
+    settings = []
     for outcome in outcomes:
         error = outcome.error or TimedOut(outcome.node, "reading the sshd settings timed out", seconds=outcome.seconds)
-        looks.append(outcome.value or LoginFiles(outcome.node, (), has_key=False, refusal=error.message))
-    return tuple(looks)
+        settings.append(outcome.value or LoginFiles(outcome.node, (), has_key=False, refusal=error.message))
+    return tuple(settings)
 
 
 def _public_key(entry: NodeEntry, key_file: str) -> str:

@@ -1,8 +1,8 @@
-"""Keep logins working when pmxcfs does not: the operator's key in a local file that sshd reads before root's usual one.
+"""Keep SSH logins working without pmxcfs: store the operator's key in a local file that sshd reads first.
 
-root's ``authorized_keys`` is a link into /etc/pve. With pmxcfs stopped the link is dead; with pmxcfs hung, sshd blocks
-while it reads it, and files listed later are never reached. So the local file has to come first, and it names the user
-(``%u``), lest the key open every account.
+root's ``authorized_keys`` is a link into /etc/pve. If pmxcfs is stopped, the link is broken. If pmxcfs hangs, sshd
+blocks on that file and never reaches the files listed after it, so the local file must come first. Its name contains
+the user (``%u``), so that the key does not open every account.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ KEYS_DIR = "/etc/ssh/pvefleet"
 KEYS = f"{KEYS_DIR}/authorized_keys.%u"
 REVERT_UNIT = "pvefleet-prepare-revert"
 REVERT_SECONDS = 120
-"""The node puts itself back after this long, unless a second login has been proven by then."""
+"""The node reverts the change after this time, unless a second login has succeeded by then."""
 
 _TIMEOUT = 20.0
 
@@ -88,9 +88,9 @@ sshd -t && systemctl reload ssh
 
 @dataclass(frozen=True, slots=True)
 class LoginFiles:
-    """What one node's sshd is set to: the files where it looks for a user's keys, and if the local one has the key.
+    """The files in which a node's sshd looks for a user's keys, and whether the local file contains the key.
 
-    *refusal* says why nothing can be done there; it is empty where something can.
+    *refusal* is the reason why the node cannot be prepared, or empty.
     """
 
     node: str
@@ -100,17 +100,17 @@ class LoginFiles:
 
     @property
     def prepared(self) -> bool:
-        """Is the local file first, with the key in it?"""
+        """Whether the local file is listed first and contains the key."""
         return self.has_key and self.files[:1] == (KEYS,)
 
     @property
     def wanted(self) -> str:
-        """The value that AuthorizedKeysFile has to get."""
+        """The required value of AuthorizedKeysFile."""
         return " ".join((KEYS, *(name for name in self.files if name != KEYS)))
 
 
 def look(node: Node, *, user: str, key: str) -> LoginFiles:
-    """Return what *node*'s sshd does now, by its own ``sshd -T``."""
+    """Read the effective sshd settings of *node* with ``sshd -T``."""
     try:
         result = script(node, _LOOK, user, key, timeout=_TIMEOUT)
     except NodeError as error:
@@ -124,7 +124,7 @@ def look(node: Node, *, user: str, key: str) -> LoginFiles:
 
 
 def planned(found: LoginFiles) -> PrepareRow:
-    """Return what would become of a node."""
+    """Return the planned result for a node with the settings *found*."""
     if found.refusal:
         return PrepareRow(found.node, PrepareState.REFUSED, found.refusal)
     if found.prepared:
@@ -137,9 +137,9 @@ def planned(found: LoginFiles) -> PrepareRow:
 
 
 def prepare(node: Node, found: LoginFiles, *, user: str, key: str, login_again: Callable[[], Node]) -> PrepareRow:
-    """Install the key on one node, prove a second login, and only then disarm the node's own revert.
+    """Install the key on one node, verify a second login, and only then cancel the node's automatic revert.
 
-    *node* is an open way to it, which stays open throughout.
+    The connection of *node* stays open throughout.
     """
     if found.refusal or found.prepared:
         return planned(found)
@@ -151,8 +151,8 @@ def prepare(node: Node, found: LoginFiles, *, user: str, key: str, login_again: 
         note = f"{error.message}; the node reverts any change automatically within {REVERT_SECONDS} s"
         return PrepareRow(node.name, PrepareState.NEEDS_HANDS, note)
     if applied.exit != 0:
-        why = applied.error_text.strip() or f"exit status {applied.exit}"
-        return PrepareRow(node.name, PrepareState.REFUSED, why)
+        reason = applied.error_text.strip() or f"exit status {applied.exit}"
+        return PrepareRow(node.name, PrepareState.REFUSED, reason)
     failure = _second_login(login_again)
     if failure:
         return _put_back(node, f"the test login failed: {failure}")
@@ -162,13 +162,13 @@ def prepare(node: Node, found: LoginFiles, *, user: str, key: str, login_again: 
 
 
 def _second_login(login_again: Callable[[], Node]) -> str:
-    again = login_again()
+    new_connection = login_again()
     try:
-        result = again.run(("true",), timeout=5.0)
+        result = new_connection.run(("true",), timeout=5.0)
     except NodeError as error:
         return error.message
     finally:
-        again.close()
+        new_connection.close()
     return "" if result.exit == 0 else f"the test command exited with status {result.exit}"
 
 

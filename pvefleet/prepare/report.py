@@ -9,20 +9,20 @@ from pvefleet.core.errors import ExitCode, worst_exit
 
 
 class PrepareState(StrEnum):
-    """What became of one node."""
+    """The result for one node."""
 
     PREPARED = "prepared"
-    """The key is installed and a second login has proven it."""
+    """The key was installed and verified with a second login."""
     ALREADY = "already"
-    """It was so before; nothing was changed."""
+    """The node was already prepared; nothing was changed."""
     WOULD = "would"
-    """A plan: it would be changed."""
+    """Plan only: the node would be changed."""
     REFUSED = "refused"
-    """Nothing was changed, for the reason in the note."""
+    """Nothing was changed; the note gives the reason."""
     REVERTED = "reverted"
-    """It was changed, the proof failed, and it was put back."""
+    """The verification failed, and the change was reverted."""
     NEEDS_HANDS = "needs-hands"
-    """It was changed, and putting it back could not be proven; the note says what stands."""
+    """The node was changed, and the revert could not be verified. The note describes the current state."""
     NOT_TRIED = "not-tried"
     """An earlier node failed."""
 
@@ -36,7 +36,7 @@ _CODES = {
 
 @dataclass(frozen=True, slots=True)
 class PrepareRow:
-    """One node."""
+    """The planned or actual result for one node."""
 
     node: str
     state: PrepareState
@@ -45,13 +45,13 @@ class PrepareRow:
 
 @dataclass(frozen=True, slots=True)
 class PrepareReport:
-    """All nodes in order.
+    """The planned or actual result for each node, in order.
 
     Attributes:
-        cluster: its name.
-        key: fingerprint or comment of the operator's key.
-        nodes: one row each.
-        planned: is this a plan only?
+        cluster: the cluster's name.
+        key: the fingerprint or comment of the operator's key.
+        nodes: one row per node.
+        planned: whether this is only a plan.
     """
 
     cluster: str
@@ -61,7 +61,7 @@ class PrepareReport:
 
     @property
     def exit_code(self) -> ExitCode:
-        """0 where every node is prepared or would be; else 3, 20 or 21, by the worst node."""
+        """0 if every node is or would be prepared; otherwise 3, 20 or 21, depending on the worst result."""
         changed = any(row.state in (PrepareState.PREPARED, PrepareState.REVERTED) for row in self.nodes)
         codes = [_CODES[row.state] for row in self.nodes if row.state in _CODES]
         if changed and ExitCode.REFUSED in codes:

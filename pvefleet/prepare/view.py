@@ -1,4 +1,4 @@
-"""Plan and result of ``node.prepare``."""
+"""Print the plan or result of ``node.prepare``."""
 
 from __future__ import annotations
 

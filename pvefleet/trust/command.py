@@ -1,4 +1,4 @@
-"""``cluster.trust``: fetch host keys, show them, pin those that the operator agrees to."""
+"""``cluster.trust``: fetch host keys, show them, and pin those that the operator confirms."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def trust(fleet: Fleet, *, gateway: str, fingerprint: str, yes: bool) -> TrustReport:
-    """Pin the targets' host keys, or that of a *gateway* of hosts.toml, under their names."""
+    """Pin the host keys of the targets, or of a *gateway* in hosts.toml, under their names."""
     inventory = fleet.inventory
     if inventory is None:
         raise UsageError("cluster.trust is not available in local mode: run it on the host that connects to the nodes")
@@ -31,13 +31,13 @@ def trust(fleet: Fleet, *, gateway: str, fingerprint: str, yes: bool) -> TrustRe
 
 
 def judge(fleet: Fleet, inventory: Inventory, shown_at: str, key: HostKey, *, fingerprint: str, yes: bool) -> TrustRow:
-    """Pin a host key where it is the right one, and return what became of it.
+    """Pin a host key if it is confirmed and does not conflict with a pinned key. Return the result.
 
     Args:
-        shown_at: the address that showed it.
-        key: the key that the server showed when asked for the pinned key types first, under the name to pin.
-        fingerprint: trust it if, and only if, it has this one; empty: the operator is asked.
-        yes: trust it without asking.
+        shown_at: the address that presented the key.
+        key: the key that the server presented when asked for the pinned key types first, under the name to pin.
+        fingerprint: trust the key if and only if it has this fingerprint. If empty, the operator is asked.
+        yes: trust the key without asking.
     """
     from pvefleet.fleet.ssh import known_hosts
 
@@ -45,7 +45,7 @@ def judge(fleet: Fleet, inventory: Inventory, shown_at: str, key: HostKey, *, fi
         return TrustRow(key.name, state, key.type, key.fingerprint, note)
 
     known = known_hosts.known(inventory.known_hosts, key.name)
-    if any(one.base64 == key.base64 for one in known):
+    if any(pin.base64 == key.base64 for pin in known):
         return row(TrustState.KNOWN)
     if known:
         # The server was asked for the pinned key types first. A key of another type means that it has none of them.
@@ -102,9 +102,9 @@ def _shown(fleet: Fleet, inventory: Inventory, entry: NodeEntry | GatewayEntry) 
 
 
 def _require_writable(known_hosts: Path) -> None:
-    """Refuse before anybody compares fingerprints: an inventory that several share may be another's to write beside."""
-    place = next(path for path in (known_hosts, *known_hosts.parents) if os.access(path, os.F_OK))
-    if not os.access(place, os.W_OK):
+    """Fail before the operator compares fingerprints: the directory of a shared hosts.toml may be read-only."""
+    existing = next(path for path in (known_hosts, *known_hosts.parents) if os.access(path, os.F_OK))
+    if not os.access(existing, os.W_OK):
         raise UsageError(
             f"cannot store host keys: you have no write permission for {known_hosts}",
             hint='set a per-user file in hosts.toml: known_hosts = "~/.ssh/pvefleet_known_hosts"',

@@ -1,4 +1,4 @@
-"""The report of ``cluster.trust``: which host keys were seen, and what became of each."""
+"""The report of ``cluster.trust``: the host keys that were fetched, and the result for each."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from pvefleet.core.errors import ExitCode
 
 
 class TrustState(StrEnum):
-    """What became of a host key."""
+    """The result for one host key."""
 
     KNOWN = "known"
-    """It was trusted already."""
+    """The key was already trusted."""
     ADDED = "added"
-    """It is trusted now."""
+    """The key has been pinned."""
     DECLINED = "declined"
-    """The operator said no, or was not there to be asked."""
+    """The operator declined, or there was no terminal to ask for confirmation."""
     CHANGED = "changed"
-    """Another key is on record under this name; nothing was replaced."""
+    """A different key is pinned under this name. It was not replaced."""
     MISMATCH = "mismatch"
-    """It is not the fingerprint that was given; nothing was added."""
+    """The key does not have the given fingerprint. It was not pinned."""
     UNREACHABLE = "unreachable"
     """No key could be fetched."""
 
@@ -37,7 +37,7 @@ class TrustRow:
         state: see :class:`TrustState`.
         key_type: such as ``ssh-ed25519``.
         fingerprint: ``SHA256:…``.
-        note: what an operator should know.
+        note: additional information for the operator.
     """
 
     node: str
@@ -49,14 +49,14 @@ class TrustRow:
 
 @dataclass(frozen=True, slots=True)
 class TrustReport:
-    """All nodes, in the order they were named; *known_hosts* is the file that pins the keys."""
+    """The result for each node, in the order given. *known_hosts* is the file in which the keys are pinned."""
 
     known_hosts: str
     nodes: tuple[TrustRow, ...]
 
     @property
     def exit_code(self) -> ExitCode:
-        """3 where a key was not taken, 11 where no key could be fetched at all, 20 where some could not, else 0."""
+        """3 if a key was not accepted, 11 if no key could be fetched, 20 if only some could be fetched, else 0."""
         states = {row.state for row in self.nodes}
         if states & _REFUSED:
             return ExitCode.REFUSED

@@ -1,4 +1,4 @@
-"""Table of ``cluster.trust``."""
+"""Print the result of ``cluster.trust``."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _STYLE = {TrustState.KNOWN: "good", TrustState.ADDED: "good", TrustState.DECLINE
 
 
 def print_trust(report: TrustReport, console: Console) -> None:
-    """Print one line per node: what became of its key, and the key's fingerprint."""
+    """Print one line per node with the result and the key's fingerprint."""
     table = Table(box=None, pad_edge=False, header_style="title", padding=(0, 2, 0, 0))
     for name in ("NODE", "KEY"):
         table.add_column(name, no_wrap=True)
