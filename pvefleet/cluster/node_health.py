@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
-from dataclasses import fields
 from typing import Any
 
 from pvefleet.cluster.membership import in_no_cluster
@@ -92,8 +91,7 @@ def _sources(node: NodeFacts) -> Iterator[Finding]:
         explained.add(node.qdevice.source)
     if in_no_cluster(node):
         explained |= {node.conf_cluster_file.source, node.conf_running_file.source}
-    values = (getattr(node, field.name) for field in fields(node))
-    observations = (value for value in values if isinstance(value, Seen) and not is_starved(node, value))
+    observations = (value for value in node.parts() if isinstance(value, Seen) and not is_starved(node, value))
     yield from unanswered(node, observations, explained)
 
 

@@ -14,6 +14,8 @@ from pvefleet.cluster.standing_checks import Standing
 from pvefleet.core.fingerprint import in_another
 from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
 from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.volumes import VOLUMES
+from pvefleet.facts.zfs import SNAPSHOT_SIZES, ZFS
 
 HOW = {
     Standing.ALONE: "is not in a cluster",
@@ -61,8 +63,5 @@ def with_the_clusters_disks(facts: ClusterFacts, on: Collection[str] = ()) -> Cl
     The volumes on such a host are not orphans of the cluster, whatever their VMIDs.
     """
     hidden = outsiders(facts).keys() - set(on)
-    nodes = [
-        replace(node, zfs=None, snapshot_sizes=None, volumes=None) if node.name in hidden else node
-        for node in facts.nodes
-    ]
+    nodes = [node.without(ZFS, SNAPSHOT_SIZES, VOLUMES) if node.name in hidden else node for node in facts.nodes]
     return replace(facts, nodes=tuple(nodes)) if hidden else facts

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from parsers import task_index
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 PRODUCTION = "https://acme-v02.api.letsencrypt.org/directory"
@@ -112,3 +113,7 @@ def _parse(text: str, ended: str) -> AcmeFacts:
         elif what != "plugin":
             raise ParseError("acme", "unexpected line", excerpt=line)
     return AcmeFacts(settings, accounts, tuple(plugins), ended)
+
+
+ACME = ParsedSection("acme", SOURCES, acme)
+"""ACME accounts and plugins, and the domains for which the node orders certificates."""

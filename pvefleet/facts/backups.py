@@ -8,6 +8,7 @@ from datetime import datetime
 
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source, scaled
 
 
@@ -78,3 +79,7 @@ def _parse(text: str) -> Backups:
             continue
         found.append(Backup(row["volid"], int(named[1]), int(taken.timestamp()), int(row["size"])))
     return Backups(tuple(found), tuple(line.partition(" ")[2] for line in lines if line.startswith("unread ")))
+
+
+BACKUPS = ParsedSection("backups", SOURCES, backups)
+"""The guest backups on each of the node's backup storages."""

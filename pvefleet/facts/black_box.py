@@ -9,6 +9,7 @@ from dataclasses import asdict, dataclass
 
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 FOLDER = "/var/lib/pvefleet/agent"
@@ -111,3 +112,7 @@ def _gist(line: str) -> LastSeen:
         return LastSeen(str(kept["node"]), float(kept["at"]), str(kept["fingerprint"]), guests)
     except (json.JSONDecodeError, KeyError, TypeError, RecursionError) as error:
         raise ParseError("last-seen", "the record is corrupt", excerpt=line[:80]) from error
+
+
+BLACK_BOX = ParsedSection("black-box", SOURCES, last_seen, notes_only=True)
+"""The agent and, after a follow-up poll, its black box's records of nodes that cannot report their guests now."""

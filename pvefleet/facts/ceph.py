@@ -14,6 +14,7 @@ from parsers.ceph_osd_ok_to_stop import OkToStop
 from parsers.ceph_status import CephStatus
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 NOOUT_KEY = "pvefleet/noout"
@@ -155,3 +156,9 @@ def _refusal(text: str) -> str:
     if "not enough monitors" in said:
         return said.rpartition("\n")[2].removeprefix("Error EBUSY: ")
     raise ParseError("ceph mon ok-to-stop", "unrecognized result", excerpt=said[:80])
+
+
+CEPH = ParsedSection("ceph", SOURCES, ceph)
+"""Ceph's monitors, OSDs, placement groups and flags. Ceph is queried only on nodes that run a Ceph daemon."""
+CEPH_STOP = ParsedSection("ceph-stop", STOP_SOURCES, ceph_stop)
+"""Whether Ceph reports that each node's OSDs and monitors can be stopped now."""

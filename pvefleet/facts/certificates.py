@@ -8,6 +8,7 @@ from time import strptime
 
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 AUTHORITY = "/etc/pve/pve-root-ca.pem"
@@ -125,3 +126,7 @@ def _signed(text: str) -> bool:
     if text.strip() not in ("yes", "no"):
         raise ParseError("openssl verify", "expected yes or no", excerpt=text[:80])
     return text.strip() == "yes"
+
+
+CERTIFICATES = ParsedSection("certificates", SOURCES, certificates)
+"""The node's certificates, the cluster CA, and the certificate that pveproxy serves."""

@@ -12,38 +12,23 @@ from pvefleet.core.inventory import SLOW_NODE_SECONDS, NodeEntry
 from pvefleet.core.node import Node, Outcome
 from pvefleet.core.remote_files import script
 from pvefleet.facts import (
-    acme,
-    backups,
     black_box,
-    ceph,
-    certificates,
     corosync,
-    database,
-    departure,
-    detached,
-    fallback,
     fingerprint,
     guest_configs,
     guest_marks,
-    guest_tasks,
     guests,
-    ha,
     health,
-    held_run,
     load,
     machine,
-    mentions,
-    next_boot,
-    packages,
     pmxcfs,
-    preflight,
-    replication,
-    room,
-    volumes,
-    zfs,
 )
+from pvefleet.facts.base import BASE, QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guest_marks import GUEST_MARKS
+from pvefleet.facts.section import ParsedSection, PollAnswers, Section
 from pvefleet.facts.sources import (
     Alike,
     Answer,
@@ -56,54 +41,8 @@ from pvefleet.facts.sources import (
     script_seconds,
 )
 
-SOURCES: Mapping[Section, tuple[Source, ...]] = {
-    Section.BASE: (*machine.SOURCES, *fingerprint.SOURCES, *corosync.SOURCES, *pmxcfs.SOURCES, pmxcfs.FOLDERS),
-    Section.QUORUM: (*machine.SOURCES, *fingerprint.SOURCES, *corosync.QUORUM_SOURCES, *pmxcfs.SOURCES),
-    Section.SETTINGS: corosync.SETTINGS_SOURCES,
-    Section.REACH: corosync.REACH_SOURCES,
-    Section.COROSYNC: corosync.PROCESS_SOURCES,
-    Section.COROSYNC_START: corosync.START_SOURCES,
-    Section.FALLBACK: fallback.SOURCES,
-    Section.TASKS: detached.SOURCES,
-    Section.RUNS: held_run.SOURCES,
-    Section.BLACK_BOX: black_box.SOURCES,
-    Section.GUESTS: guests.SOURCES,
-    Section.HOST_KEY: (health.HOST_KEY,),
-    Section.HEALTH: health.SOURCES,
-    Section.CERTIFICATES: certificates.SOURCES,
-    Section.ACME: acme.SOURCES,
-    Section.GUEST_CONFIGS: guest_configs.SOURCES,
-    Section.GUEST_MARKS: guest_marks.SOURCES,
-    Section.GUEST_TASKS: guest_tasks.SOURCES,
-    Section.HA: ha.SOURCES,
-    Section.HA_HISTORY: ha.HISTORY_SOURCES,
-    Section.REPLICATION_CONFIG: replication.CONFIG_SOURCES,
-    Section.REPLICATION: replication.SOURCES,
-    Section.ZFS: zfs.SOURCES,
-    Section.VOLUMES: volumes.SOURCES,
-    Section.BACKUPS: backups.SOURCES,
-    Section.ROOM: room.SOURCES,
-    Section.STORAGES: room.STORAGE_SOURCES,
-    Section.MACHINE_STATES: guests.STATE_SOURCES,
-    Section.SNAPSHOT_SIZES: zfs.SIZE_SOURCES,
-    Section.PREFLIGHT: preflight.SOURCES,
-    Section.MENTIONS: mentions.SOURCES,
-    Section.CEPH: ceph.SOURCES,
-    Section.CEPH_STOP: ceph.STOP_SOURCES,
-    Section.DATABASE: database.SOURCES,
-    Section.NEXT_BOOT: next_boot.SOURCES,
-    Section.PACKAGES: packages.SOURCES,
-    Section.UPGRADE: packages.UPGRADE_SOURCES,
-    Section.EVIDENCE: (*departure.SOURCES, *corosync.REACH_SOURCES),
-    Section.QNETD: (),
-}
-"""What each section reads. A section that was not asked for leaves its part of the facts None."""
-
-
 _READ_ANYWAY = frozenset({guests.NAMES, guest_marks.NAME})
 """What GUEST_CONFIGS tells as well: see :func:`pvefleet.facts.guest_configs.own`."""
-_ROOM = frozenset({Section.ROOM, Section.STORAGES})
-_REPLICATION = frozenset({Section.REPLICATION_CONFIG, Section.REPLICATION})
 _MAX_START_SECONDS = 10
 """A busy node gets one extra second per unit of slowdown, up to this, to start the sources and send the answers."""
 
@@ -133,13 +72,14 @@ def facts_script(
 
 def question(*sections: Section) -> FactsScript:
     """Return the question for *sections* and, unless they do without or have QUORUM in its place, BASE."""
-    light = Section.GUEST_MARKS in sections and {Section.GUEST_MARKS, Section.TASKS}.issuperset(sections)
-    wanted = frozenset(sections if light or Section.QUORUM in sections else (Section.BASE, *sections))
-    # Sections may share a source; a later one may have it read more.
-    every = [source for section in Section if section in wanted for source in SOURCES[section]]
-    if Section.GUEST_CONFIGS in wanted:
+    light = GUEST_MARKS in sections and {GUEST_MARKS, TASKS}.issuperset(sections)
+    wanted = frozenset(sections if light or QUORUM in sections else (BASE, *sections))
+    # The base section comes first, so that another section can replace one of its sources with a longer version.
+    ordered = sorted(wanted, key=lambda section: (section is not BASE, section is not QUORUM, section.name))
+    every = [source for section in ordered for source in section.sources]
+    if GUEST_CONFIGS in wanted:
         every = [source for source in every if source.name not in _READ_ANYWAY]
-    if {Section.GUEST_CONFIGS, Section.QUORUM} <= wanted:
+    if {GUEST_CONFIGS, QUORUM} <= wanted:
         # Who needs no more than quorum changes guests, and does not compare what each node has of the others.
         every.append(guest_configs.ONCE)
     sources = list({source.name: source for source in every}.values())
@@ -274,9 +214,10 @@ def _facts(
     else:
         error = machine.not_root(reading.answers, name)
     if reading is None or error:
-        # What is never None says why it was not read.
-        reading, sections = NodeReading(Answers({}, 0.0, 0.0, missing=str(error)), 0.0, 0.0), frozenset()
-    answers = reading.answers
+        # Every observation then carries the node's error as its problem.
+        reading = NodeReading(Answers({}, 0.0, 0.0, missing=str(error)), 0.0, 0.0)
+    answers = PollAnswers.from_answers(reading.answers, sections, alike)
+    parsed = [] if error else [section for section in sorted(sections) if isinstance(section, ParsedSection)]
     return NodeFacts(
         name=name,
         pve_name=pve_name,
@@ -297,40 +238,10 @@ def _facts(
         members=pmxcfs.members(answers),
         guests_owned=pmxcfs.guests_owned(answers, alike),
         folders=pmxcfs.folders(answers),
-        guests_here=guests.guests_here(answers) if Section.GUESTS in sections else None,
-        guest_processes=guests.processes(answers) if Section.GUESTS in sections else None,
-        corosync=corosync.process(answers) if Section.COROSYNC in sections else None,
-        corosync_start=corosync.next_start(answers) if Section.COROSYNC_START in sections else None,
-        fallback=fallback.fallback(answers) if Section.FALLBACK in sections else None,
-        detached=detached.detached(answers) if Section.TASKS in sections else None,
-        held_run=held_run.held_run(answers) if Section.RUNS in sections else None,
-        health=health.health(answers) if Section.HEALTH in sections else None,
-        certificates=certificates.certificates(answers) if Section.CERTIFICATES in sections else None,
-        acme=acme.acme(answers) if Section.ACME in sections else None,
-        guests=guest_configs.guest_facts(answers) if Section.GUEST_CONFIGS in sections else None,
-        marks=guest_marks.guest_marks(answers) if Section.GUEST_MARKS in sections else None,
-        guest_tasks=guest_tasks.guest_tasks(answers) if Section.GUEST_TASKS in sections else None,
-        ha=ha.ha(answers, history=Section.HA_HISTORY in sections) if Section.HA in sections else None,
-        mentions=mentions.mentions(answers) if Section.MENTIONS in sections else None,
-        ceph_services=mentions.ceph_services(answers) if Section.MENTIONS in sections else None,
-        ceph=ceph.ceph(answers) if Section.CEPH in sections else None,
-        ceph_stop=ceph.ceph_stop(answers) if Section.CEPH_STOP in sections else None,
-        replication=replication.replication(answers) if sections & _REPLICATION else None,
-        zfs=zfs.zfs(answers) if Section.ZFS in sections else None,
-        volumes=volumes.volumes(answers) if Section.VOLUMES in sections else None,
-        backups=backups.backups(answers) if Section.BACKUPS in sections else None,
-        room=room.room(answers) if sections & _ROOM else None,
-        machine_states=guests.machine_states(answers) if Section.MACHINE_STATES in sections else None,
-        formations=departure.formations(answers) if Section.EVIDENCE in sections else None,
-        snapshot_sizes=zfs.sizes(answers) if Section.SNAPSHOT_SIZES in sections else None,
-        database=database.database(answers, alike) if Section.DATABASE in sections else None,
-        preflight=preflight.preflight(answers) if Section.PREFLIGHT in sections else None,
-        next_boot=next_boot.next_boot(answers) if Section.NEXT_BOOT in sections else None,
-        packages=packages.packages(answers) if Section.PACKAGES in sections else None,
-        upgrade=packages.upgrade(answers) if Section.UPGRADE in sections else None,
         agent=black_box.agent(answers),
         agent_lookup=answers.read("agent", black_box.FOLDER, str) if "agent" in answers.by_name else None,
-        last_seen=black_box.last_seen(answers) if Section.BLACK_BOX in sections else None,
         host_key_known=health.host_key_known(answers),
         load=load.highest(answers.load_samples),
+        sections=sections,
+        values={section.name: section.parse(answers) for section in parsed},
     )

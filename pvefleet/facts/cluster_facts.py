@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, fields, replace
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, cast
 
 from pvefleet.core.fingerprint import UNSAID, ClusterFingerprint, of_nodes
+from pvefleet.facts.observation import Composite
+from pvefleet.facts.section import ParsedSection, PollAnswers, Section, SectionNotRequested
 
 if TYPE_CHECKING:
     from parsers.apt_get_s import Upgrade
@@ -51,6 +53,8 @@ if TYPE_CHECKING:
     from pvefleet.facts.volumes import StorageVolumes
     from pvefleet.facts.zfs import ZfsFacts
 
+T = TypeVar("T")
+
 
 @dataclass(frozen=True, slots=True)
 class ConfFile:
@@ -89,9 +93,32 @@ class GuestProcesses:
         return self.vms if kind == "qemu" else self.containers
 
 
+class _Shorthand(Generic[T]):
+    """A read-only attribute of :class:`NodeFacts` that returns what :meth:`NodeFacts.get` returns for a section.
+
+    Sections are given by name so that this module need not import their parsers. Of several names, the first one that
+    was requested is used. *index* selects one item of a section whose value is a tuple.
+    """
+
+    def __init__(self, *names: str, index: int | None = None) -> None:
+        self.names, self._index = names, index
+
+    def __get__(self, node: NodeFacts, _owner: type) -> T | None:
+        for name in self.names if node is not None else ():
+            if name in node.values:
+                value: T = node.values[name] if self._index is None else node.values[name][self._index]
+                return value
+        return None
+
+
 @dataclass(frozen=True, slots=True)
-class NodeFacts:
-    """What one node said of itself and of the cluster. A section that was not asked for, or not read, is None."""
+class NodeFacts(Composite):
+    """What one node reported about itself and the cluster.
+
+    The fields hold the facts of the base section. Read any other section with ``node[SECTION]``, or with
+    ``node.get(SECTION)`` in code that also runs without it. Attributes such as ``node.ha`` are shorthand for
+    the latter; a new section needs none.
+    """
 
     name: str
     pve_name: str
@@ -116,58 +143,89 @@ class NodeFacts:
     """What corosync reaches of the others, with the links' MTU."""
     qdevice: Seen[QdeviceStatus] | None = None
     """The node's QDevice; None where its corosync.conf has none."""
-    guests_here: Seen[LocalGuests] | None = None
-    guest_processes: Seen[GuestProcesses] | None = None
-    corosync: CorosyncFacts | None = None
-    corosync_start: CorosyncStart | None = None
-    fallback: Seen[FallbackFacts] | None = None
-    detached: Seen[tuple[DetachedTask, ...]] | None = None
-    held_run: Seen[HeldRun | None] | None = None
-    health: HealthFacts | None = None
-    certificates: CertificateFacts | None = None
-    acme: Seen[AcmeFacts] | None = None
-    guests: GuestFacts | None = None
-    marks: GuestMarks | None = None
-    guest_tasks: Seen[GuestTasks] | None = None
-    ha: HaFacts | None = None
-    replication: ReplicationFacts | None = None
-    mentions: Seen[Mentions] | None = None
-    ceph_services: Seen[tuple[str, ...]] | None = None
-    ceph: CephFacts | None = None
-    ceph_stop: CephStop | None = None
-    zfs: ZfsFacts | None = None
-    volumes: Seen[tuple[StorageVolumes, ...]] | None = None
-    """What its storages hold, but for those on ZFS and those that never hold a snapshot."""
-    backups: Seen[Backups] | None = None
-    room: RoomFacts | None = None
-    machine_states: Seen[Mapping[int, str]] | None = None
-    """What QEMU calls the state of each machine here, by number: ``running``, ``paused``, ``io-error`` …"""
-    formations: Seen[tuple[Formation, ...]] | None = None
-    """The memberships that its corosync has formed since it was started, the oldest first."""
-    snapshot_sizes: Seen[Mapping[str, int]] | None = None
-    """Bytes by the full name of each snapshot of a guest's volume, and of each saved memory."""
-    database: Seen[Database] | None = None
-    preflight: PreflightFacts | None = None
-    next_boot: Seen[NextBoot] | None = None
-    packages: Seen[PackageState] | None = None
-    upgrade: Seen[Upgrade] | None = None
-    """What an upgrade of all its packages would do."""
     agent: Agent | None = None
     agent_lookup: Seen[str] | None = None
     """The source of *agent*. If it has a problem, it is unknown whether the node has the agent."""
-    last_seen: Seen[tuple[LastSeen, ...]] | None = None
-    """What its black box has of the nodes that cannot tell of their guests."""
     host_key_known: Seen[bool] | None = None
     """Do the others know the machine by a host key that it has?"""
     fingerprint: ClusterFingerprint = UNSAID
     """Which cluster it is in."""
     load: Load | None = None
     """The highest load that was sampled during the poll; None if it is unknown, as in an older recording."""
+    sections: frozenset[Section] = frozenset()
+    """The sections that the poll requested."""
+    values: Mapping[str, Any] = field(default_factory=dict, hash=False)
+    """The parsed value of each requested section, by section name. Empty if the node did not respond."""
+
+    guests_here: ClassVar[_Shorthand[Seen[LocalGuests]]] = _Shorthand("guests", index=0)
+    guest_processes: ClassVar[_Shorthand[Seen[GuestProcesses]]] = _Shorthand("guests", index=1)
+    corosync: ClassVar[_Shorthand[CorosyncFacts]] = _Shorthand("corosync")
+    corosync_start: ClassVar[_Shorthand[CorosyncStart]] = _Shorthand("corosync-start")
+    fallback: ClassVar[_Shorthand[Seen[FallbackFacts]]] = _Shorthand("fallback")
+    detached: ClassVar[_Shorthand[Seen[tuple[DetachedTask, ...]]]] = _Shorthand("tasks")
+    held_run: ClassVar[_Shorthand[Seen[HeldRun | None]]] = _Shorthand("runs")
+    health: ClassVar[_Shorthand[HealthFacts]] = _Shorthand("health")
+    certificates: ClassVar[_Shorthand[CertificateFacts]] = _Shorthand("certificates")
+    acme: ClassVar[_Shorthand[Seen[AcmeFacts]]] = _Shorthand("acme")
+    guests: ClassVar[_Shorthand[GuestFacts]] = _Shorthand("guest-configs")
+    marks: ClassVar[_Shorthand[GuestMarks]] = _Shorthand("guest-marks")
+    guest_tasks: ClassVar[_Shorthand[Seen[GuestTasks]]] = _Shorthand("guest-tasks")
+    ha: ClassVar[_Shorthand[HaFacts]] = _Shorthand("ha")
+    replication: ClassVar[_Shorthand[ReplicationFacts]] = _Shorthand("replication", "replication-config")
+    mentions: ClassVar[_Shorthand[Seen[Mentions]]] = _Shorthand("mentions", index=0)
+    ceph_services: ClassVar[_Shorthand[Seen[tuple[str, ...]]]] = _Shorthand("mentions", index=1)
+    ceph: ClassVar[_Shorthand[CephFacts]] = _Shorthand("ceph")
+    ceph_stop: ClassVar[_Shorthand[CephStop]] = _Shorthand("ceph-stop")
+    zfs: ClassVar[_Shorthand[ZfsFacts]] = _Shorthand("zfs")
+    volumes: ClassVar[_Shorthand[Seen[tuple[StorageVolumes, ...]]]] = _Shorthand("volumes")
+    backups: ClassVar[_Shorthand[Seen[Backups]]] = _Shorthand("backups")
+    room: ClassVar[_Shorthand[RoomFacts]] = _Shorthand("room", "storages")
+    machine_states: ClassVar[_Shorthand[Seen[Mapping[int, str]]]] = _Shorthand("machine-states")
+    formations: ClassVar[_Shorthand[Seen[tuple[Formation, ...]]]] = _Shorthand("evidence")
+    snapshot_sizes: ClassVar[_Shorthand[Seen[Mapping[str, int]]]] = _Shorthand("snapshot-sizes")
+    database: ClassVar[_Shorthand[Seen[Database]]] = _Shorthand("database")
+    preflight: ClassVar[_Shorthand[PreflightFacts]] = _Shorthand("preflight")
+    next_boot: ClassVar[_Shorthand[Seen[NextBoot]]] = _Shorthand("next-boot")
+    packages: ClassVar[_Shorthand[Seen[PackageState]]] = _Shorthand("packages")
+    upgrade: ClassVar[_Shorthand[Seen[Upgrade]]] = _Shorthand("upgrade")
+    last_seen: ClassVar[_Shorthand[Seen[tuple[LastSeen, ...]]]] = _Shorthand("black-box")
 
     @property
     def responded(self) -> bool:
-        """Did the node answer at all?"""
+        """Whether the node responded to the poll."""
         return self.error is None
+
+    def __getitem__(self, section: ParsedSection[T]) -> T:
+        """Return the value of *section*. If the node did not respond, its observations carry the node's error.
+
+        Raises:
+            SectionNotRequested: the poll did not request *section*.
+        """
+        if section not in self.sections:
+            raise SectionNotRequested(f"section {section.name} was read but not requested")
+        if section.name in self.values:
+            return cast("T", self.values[section.name])
+        return section.parse(PollAnswers({}, 0.0, 0.0, missing=str(self.error), sections=self.sections))
+
+    def get(self, section: ParsedSection[T]) -> T | None:
+        """Return the value of *section*, or None if it was not requested or the node did not respond."""
+        return self.values.get(section.name)
+
+    def with_value(self, section: ParsedSection[T], value: T) -> NodeFacts:
+        """Return a copy in which *section* has *value*."""
+        return replace(self, sections=self.sections | {section}, values={**self.values, section.name: value})
+
+    def without(self, *sections: Section) -> NodeFacts:
+        """Return a copy in which *sections* were not requested."""
+        removed = {section.name for section in sections}
+        values = {name: value for name, value in self.values.items() if name not in removed}
+        return replace(self, sections=self.sections.difference(sections), values=values)
+
+    def parts(self) -> Iterator[object]:
+        """Yield the value of every field and every section; a section's tuple is yielded item by item."""
+        yield from (getattr(self, attribute.name) for attribute in fields(self))
+        for value in self.values.values():
+            yield from value if isinstance(value, tuple) else (value,)
 
 
 @dataclass(frozen=True, slots=True)

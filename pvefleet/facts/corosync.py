@@ -25,6 +25,7 @@ from pvefleet.facts.cluster_facts import ConfFile
 from pvefleet.facts.health import ConfigTest
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.room import free_bytes
+from pvefleet.facts.section import ParsedSection, Section
 from pvefleet.facts.sources import Answers, Source, read_once, scaled
 
 
@@ -164,3 +165,13 @@ def _tick(text: str) -> int:
 def _conf(text: str) -> ConfFile:
     """All nodes have the same file, and whoever waits for a cluster reads it again and again."""
     return ConfFile(hashlib.sha256(text.encode()).hexdigest(), corosync_conf.read(text))
+
+
+SETTINGS = Section("settings", SETTINGS_SOURCES)
+"""All of corosync's runtime settings. BASE has only the totem settings and the values derived from them."""
+REACH = Section("reach", REACH_SOURCES, notes_only=True)
+"""The MTU of corosync's links, for reports. EVIDENCE reads the same source as one more sign of life."""
+COROSYNC = ParsedSection("corosync", PROCESS_SOURCES, process)
+"""The start time of the corosync process, which shows whether corosync was restarted."""
+COROSYNC_START = ParsedSection("corosync-start", START_SOURCES, next_start)
+"""Whether corosync could restart with its current configuration, authkey and free disk space."""

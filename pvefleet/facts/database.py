@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Alike, Answers, Source
 
 
@@ -79,3 +80,7 @@ def _path(inode: int, above: dict[int, tuple[int, str]]) -> str:
         inode, name = above[inode]
         parts.append(name)
     return "/".join(reversed(parts))
+
+
+DATABASE = ParsedSection("database", SOURCES, lambda answers: database(answers, answers.alike))
+"""The node's on-disk copy of /etc/pve: its version, and when each file was last written."""

@@ -9,7 +9,9 @@ import re
 from dataclasses import dataclass
 
 from parsers.errors import ParseError
+from pvefleet.facts.corosync import REACH_SOURCES
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 
@@ -82,3 +84,10 @@ def _formations(text: str, *, now: float) -> tuple[Formation, ...]:
 
 def _ids(text: str) -> frozenset[int]:
     return frozenset(map(int, text.split()))
+
+
+EVIDENCE = ParsedSection("evidence", (*SOURCES, *REACH_SOURCES), formations)
+"""The memberships that corosync has formed since it started, oldest first; they show when a node went offline.
+
+A procedure that requests this section also gets :attr:`ClusterFacts.proofs`, gathered from every vantage point.
+"""

@@ -9,6 +9,7 @@ from parsers import task_log
 from parsers.errors import ParseError
 from pvefleet.core import failure_words
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 FOLDER = "/var/lib/pvefleet/tasks"
@@ -147,3 +148,7 @@ def _why(printed: list[str], exit_: str, upid: str) -> str:
     if upid:
         return failure_words.error(printed)
     return failure_words.reason(printed) if exit_ not in ("", "0") else ""
+
+
+TASKS = ParsedSection("tasks", SOURCES, detached)
+"""Native commands that were started detached on the node, and their results."""

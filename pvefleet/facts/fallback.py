@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 FOLDER = "/var/lib/pvefleet/fallback"
@@ -113,3 +114,7 @@ def _whole(text: str | None) -> int | None:
         return int(text)
     except ValueError as error:
         raise ParseError(_NAME, "expected an integer", excerpt=text[:80]) from error
+
+
+FALLBACK = ParsedSection("fallback", SOURCES, fallback)
+"""The files and timers that are staged or armed to restore an old corosync.conf automatically."""

@@ -26,6 +26,7 @@ from parsers.ha_resources_cfg import HaResource
 from parsers.task_index import Task
 from parsers.user_cfg import Pool
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 
@@ -335,3 +336,7 @@ def _parsed(content: bytes) -> tuple[GuestConf | None, str]:
     except ParseError as error:
         place = f"line {error.line}: " if error.line else ""
         return None, f"{place}{error.reason}: {error.excerpt.strip()!r}"
+
+
+GUEST_CONFIGS = ParsedSection("guest-configs", SOURCES, guest_facts)
+"""The configuration file of every guest in the cluster, with snapshots, including guests of offline nodes."""

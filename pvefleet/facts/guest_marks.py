@@ -12,6 +12,7 @@ from parsers.task_index import Task
 from pvefleet.facts import guest_configs
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.replication import PROCESSES, STATE, processes
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 
@@ -94,3 +95,10 @@ def _syncing(text: str) -> frozenset[int]:
     state, _, stats = text.partition("\n")
     alive = {(process.pid, process.started) for process in processes(stats)}
     return frozenset(one.guest for one in replication_state.read(state) if (one.pid, one.ptime) in alive)
+
+
+GUEST_MARKS = ParsedSection("guest-marks", SOURCES, guest_marks)
+"""Locks, snapshots and active tasks of the node's own guests, for steps that wait for hundreds of guests.
+
+If it is requested alone or only with TASKS, the poll omits BASE, which costs more than both together.
+"""

@@ -9,6 +9,7 @@ from parsers import task_index
 from parsers.errors import ParseError
 from pvefleet.core import failure_words
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 _NAME = "guest-task-logs"
@@ -101,3 +102,7 @@ def _errors(log: list[str], status: str) -> tuple[str, ...]:
     before_summary = next((lines[:at] for at, line in enumerate(lines) if summary in line), lines)
     causes = [line for line in before_summary if _PROBLEM.search(line) or line.startswith("kvm: ")]
     return (*list(dict.fromkeys(causes))[: _MAX_ERROR_LINES - 1], summary)
+
+
+GUEST_TASKS = ParsedSection("guest-tasks", SOURCES, guest_tasks)
+"""The node's recent tasks that start, stop or migrate guests, with the error lines of failed tasks."""

@@ -14,6 +14,7 @@ from parsers.errors import ParseError
 from pvefleet.facts import guest_configs
 from pvefleet.facts.cluster_facts import GuestProcesses, LocalGuest, LocalGuests
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 # A pid file can outlive its process, and the number be another process's by then: what `-id` says decides.
@@ -108,3 +109,9 @@ def _processes(text: str) -> GuestProcesses:
             raise ParseError("guest_processes", "expected a PID file, command or socket", line=number, excerpt=line)
     running = frozenset(vmid for vmid, pid in pids.items() if (pid, str(vmid)) in ids)
     return GuestProcesses(running, frozenset(containers))
+
+
+GUESTS = ParsedSection("guests", SOURCES, lambda answers: (guests_here(answers), processes(answers)))
+"""The guests that the node owns with their states, and all guest processes on the node."""
+MACHINE_STATES = ParsedSection("machine-states", STATE_SOURCES, machine_states)
+"""QEMU's state of each running VM by VMID. A VM that cannot write to its disk is paused, but its process lives."""

@@ -24,6 +24,7 @@ from parsers.lrm_status import LrmStatus
 from parsers.manager_status import ManagerStatus
 from pvefleet.core import perl_text
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
+from pvefleet.facts.section import ParsedSection, Section
 from pvefleet.facts.sources import Answers, Source
 
 
@@ -344,3 +345,9 @@ def _failovers(answers: Answers) -> Seen[tuple[HaFailover, ...]]:
         return tuple(sorted(failovers, key=lambda one: one.at))
 
     return answers.read("ha-journal", "journalctl -u pve-ha-crm", parse, exits=exits)
+
+
+HA_HISTORY = Section("ha-history", HISTORY_SOURCES)
+"""Adds the recent failovers from each CRM's journal to HA. It has no effect without HA."""
+HA = ParsedSection("ha", SOURCES, lambda answers: ha(answers, history=HA_HISTORY in answers.sections))
+"""HA resources, rules and groups, the state of the CRM and of every LRM, and the watchdog's marker files."""

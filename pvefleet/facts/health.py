@@ -9,6 +9,7 @@ from parsers import corosync_cmapctl
 from parsers.corosync_cmapctl import KnetLink, knet_links
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection, Section
 from pvefleet.facts.sources import Answers, Source
 
 
@@ -106,7 +107,7 @@ _HOST_KEYS = """
 awk 'FILENAME ~ /known_hosts$/ {print "known", $2, $3; next} {print "own", $1, $2}' \\
   /etc/ssh/ssh_host_*_key.pub /etc/pve/local/ssh_known_hosts
 """
-HOST_KEY = Source("host-key", _HOST_KEYS, 2, needs_pmxcfs=True, quick=True)
+HOST_KEY_SOURCE = Source("host-key", _HOST_KEYS, 2, needs_pmxcfs=True, quick=True)
 SOURCES = (
     CONF_TEST,
     COROSYNC_VERSION,
@@ -122,7 +123,7 @@ SOURCES = (
     Source("knet", "corosync-cmapctl -m stats", 3),
     Source("key-files", "sshd -T -C user=root,host=localhost,addr=127.0.0.1 | sed -n 's/^authorizedkeysfile //p'", 4),
     NTP,
-    HOST_KEY,
+    HOST_KEY_SOURCE,
 )
 
 
@@ -178,9 +179,9 @@ def host_key_known(answers: Answers) -> Seen[bool] | None:
 
     Proxmox VE's migrations and replication go by ``/etc/pve/nodes/NAME/ssh_known_hosts`` alone.
     """
-    if HOST_KEY.name not in answers.by_name:
+    if HOST_KEY_SOURCE.name not in answers.by_name:
         return None
-    return answers.read(HOST_KEY.name, "/etc/pve/local/ssh_known_hosts", _host_key_known)
+    return answers.read(HOST_KEY_SOURCE.name, "/etc/pve/local/ssh_known_hosts", _host_key_known)
 
 
 def _host_key_known(text: str) -> bool:
@@ -258,3 +259,9 @@ def _synchronised(text: str) -> bool:
     if word not in ("yes", "no"):
         raise ParseError("timedatectl", "expected yes or no", excerpt=text[:80])
     return word == "yes"
+
+
+HOST_KEY = Section("host-key", (HOST_KEY_SOURCE,))
+"""Whether the other nodes know one of this node's host keys. Replication and migration depend on that."""
+HEALTH = ParsedSection("health", SOURCES, health)
+"""Additional facts for ``cluster.check``: keys, time synchronization, name resolution, services and sshd."""

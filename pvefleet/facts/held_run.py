@@ -10,6 +10,7 @@ from typing import Any
 from parsers.errors import ParseError
 from pvefleet.core.fingerprint import UNSAID, ClusterFingerprint, read_fingerprint
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 FOLDER = "/var/lib/pvefleet"
@@ -110,3 +111,7 @@ def _object(text: str) -> dict[str, Any]:
         if isinstance(found, dict):
             return found
     return {}
+
+
+RUNS = ParsedSection("runs", SOURCES, held_run, notes_only=True)
+"""The run that holds the node's lease."""

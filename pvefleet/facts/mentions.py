@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 
@@ -91,3 +92,7 @@ def _mentions(text: str) -> Mentions:
         else:
             raise ParseError("mentions", "expected a directory or a configuration line", excerpt=line[:80])
     return Mentions(tuple(folders), tuple(lines))
+
+
+MENTIONS = ParsedSection("mentions", SOURCES, lambda answers: (mentions(answers), ceph_services(answers)))
+"""Every line of the cluster's configuration that names a node, and the Ceph services on the nodes."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 
@@ -68,3 +69,7 @@ def _parse(text: str) -> NextBoot:
     if len(said["running"]) != 1:
         raise ParseError("next-boot", "expected the version of the running kernel", excerpt=text[:80])
     return NextBoot(said["running"][0], tuple(said["installed"]), "".join(said["pinned"][:1]), bool(said["here"]))
+
+
+NEXT_BOOT = ParsedSection("next-boot", SOURCES, next_boot, notes_only=True)
+"""The running kernel, the bootable kernels, and whether pvefleet itself is running on the node."""

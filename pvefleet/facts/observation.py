@@ -52,10 +52,23 @@ class Seen(Generic[T]):
         return self.problem.kind if self.problem else None
 
 
+class Composite:
+    """Base class of a record that keeps some of its observations outside its dataclass fields."""
+
+    __slots__ = ()
+
+    def parts(self) -> Iterator[object]:
+        """Yield the values that the record consists of."""
+        raise NotImplementedError
+
+
 def observations_in(record: object) -> Iterator[Seen[Any]]:
     """Yield *record* if it is an observation, else every observation in its fields and in their fields."""
     if isinstance(record, Seen):
         yield record
+    elif isinstance(record, Composite):
+        for part in record.parts():
+            yield from observations_in(part)
     elif is_dataclass(record):
         for field in fields(record):
             yield from observations_in(getattr(record, field.name))

@@ -8,6 +8,7 @@ from parsers import apt_get_s
 from parsers.apt_get_s import Upgrade
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 BASE = "/var/lib/pvefleet"
@@ -73,3 +74,9 @@ def _parse(text: str) -> PackageState:
         said[what].append(rest)
     numbers = [int(one) if one.isdecimal() else 0 for one in ("".join(said["lists"]), "".join(said["upgraded"]))]
     return PackageState(numbers[0], numbers[1], tuple(said["half"]), tuple(sorted(said["kept"])))
+
+
+PACKAGES = ParsedSection("packages", SOURCES, packages)
+"""The state of the node's packages: upgrades by pvefleet, half-installed packages and kept configuration files."""
+UPGRADE = ParsedSection("upgrade", UPGRADE_SOURCES, upgrade)
+"""What an upgrade of all packages would do. It costs a second of CPU time."""

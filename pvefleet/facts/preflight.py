@@ -16,6 +16,7 @@ from pvefleet.facts import guest_configs, health, replication
 from pvefleet.facts.health import Resolved
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.room import free_bytes
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 
@@ -130,7 +131,7 @@ SOURCES = (
     Source("api-fingerprint", _CERTIFICATE, 3, needs_pmxcfs=True, quick=True),
     Source("free", "df -P -B 1 /var/lib/pve-cluster | awk 'NR == 2 {print $4}'", 2, quick=True),
     guest_configs.TASKS,
-    health.HOST_KEY,
+    health.HOST_KEY_SOURCE,
 )
 
 
@@ -189,3 +190,7 @@ def _fingerprint(text: str) -> str:
         return sha256(b64decode(match[1])).digest().hex(":").upper()
     except ValueError as error:
         raise ParseError("pve-ssl.pem", f"invalid certificate: {error}", excerpt=text[:80]) from error
+
+
+PREFLIGHT = ParsedSection("preflight", SOURCES, preflight)
+"""What a node needs to join a cluster or accept a new node: names, addresses, keys, storages and leftovers."""

@@ -10,6 +10,7 @@ from parsers.corosync_qnetd_tool import QnetdCluster
 from parsers.errors import ParseError
 from pvefleet.core.node import Node, Outcome
 from pvefleet.core.remote_files import script
+from pvefleet.facts.section import Section
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,3 +153,7 @@ def _server(lines: Sequence[str]) -> QnetdServer:
         clusters=corosync_qnetd_tool.read(listing),
         signed=tuple(rest for word, _, rest in said if word == "signed"),
     )
+
+
+QNETD = Section("qnetd", ())
+"""A procedure's QNetd server as each node sees it. It is read separately from the facts script."""

@@ -25,7 +25,7 @@ from pvefleet.facts.cluster import NodeReading, RawFacts
 from pvefleet.facts.fingerprint import fingerprint
 from pvefleet.facts.observation import NOT_KEPT
 from pvefleet.facts.redaction import Redactor, without_password_lines
-from pvefleet.facts.section import Section
+from pvefleet.facts.section import Section, all_sections
 from pvefleet.facts.sources import Answer, Answers
 
 if TYPE_CHECKING:
@@ -36,8 +36,6 @@ if TYPE_CHECKING:
 _FORMAT = 1
 _FRAME = "look.json"
 _PACKED = guest_configs.SOURCES[0].name
-_OPTIONAL = frozenset({Section.REACH, Section.RUNS, Section.NEXT_BOOT, Section.BLACK_BOX})
-"""Sections that only add notes to a report. A recording that lacks nothing else keeps its original exit code."""
 _MAX_NODES = 256
 _SOURCE_NAME = re.compile(r"[a-z][a-z0-9-]*")
 _BROKEN = (ValueError, KeyError, TypeError, AttributeError, OverflowError)
@@ -111,7 +109,7 @@ def _files(look: RawFacts, named: Sequence[str], rpo_seconds: float | None) -> d
         "taken_at": look.taken_at,
         "clock_limit": look.clock_limit,
         "here": look.here,
-        "sections": sorted(look.sections),
+        "sections": sorted(section.name for section in look.sections),
         "named": list(named),
         "rpo_seconds": rpo_seconds,
         "nodes": nodes,
@@ -160,9 +158,9 @@ def load(folder: Folder, wanted: frozenset[Section]) -> RawFacts:
         nodes = _nodes(frame)
         _require_within_limits(folder, frame)
         datetime.fromisoformat(frame["taken_at"])
-        sections = frozenset(Section(name) for name in frame["sections"])
+        sections = frozenset(_section_named(name, wanted) for name in frame["sections"])
         missing = wanted - sections
-        if missing <= _OPTIONAL:
+        if all(section.notes_only for section in missing):
             missing = frozenset()
         return RawFacts(
             cluster=str(frame["cluster"]),
@@ -172,12 +170,20 @@ def load(folder: Folder, wanted: frozenset[Section]) -> RawFacts:
             sections=sections | missing,
             nodes=nodes,
             outcomes=tuple(_load_node(folder, node) for node in frame["nodes"]),
-            not_recorded=tuple(sorted(section.value for section in missing)),
+            not_recorded=tuple(sorted(section.name for section in missing)),
         )
     except OSError as error:
         raise UsageError(f"cannot replay {folder}: {error.strerror or error}") from error
     except _BROKEN as error:
         raise UsageError(f"{folder} is not a valid recording: {error}") from error
+
+
+def _section_named(name: str, wanted: frozenset[Section]) -> Section:
+    """Return the section called *name*, from *wanted* or else from this package."""
+    section = next((section for section in wanted if section.name == name), None) or all_sections().get(name)
+    if section is None:
+        raise ValueError(f"{name!r} is not a known section")
+    return section
 
 
 def _nodes(frame: dict[str, Any]) -> tuple[tuple[str, str], ...]:

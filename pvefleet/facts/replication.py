@@ -25,6 +25,7 @@ from parsers.storage_cfg import Storage
 from pvefleet.facts import zfs
 from pvefleet.facts.implied_storage import with_local
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source, read_once
 
 T = TypeVar("T")
@@ -284,3 +285,9 @@ def _held(text: str) -> tuple[HeldSnapshot, ...]:
     if other := next((dataset for dataset, _, name in names if not name), None):
         raise ParseError("zfs_list", "expected a snapshot name", excerpt=other)
     return tuple(HeldSnapshot(dataset, name) for dataset, _, name in names)
+
+
+REPLICATION_CONFIG = ParsedSection("replication-config", CONFIG_SOURCES, replication)
+"""The cheap part of REPLICATION: the configuration of replication jobs and storages."""
+REPLICATION = ParsedSection("replication", SOURCES, replication)
+"""The replication jobs, and the state of the jobs that the node runs."""

@@ -19,6 +19,7 @@ from pvefleet.facts.guest_prerequisites import (
     read_qemu,
 )
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source, read_once
 
 
@@ -161,3 +162,9 @@ def free_bytes(text: str) -> int:
     if not text.strip().isdecimal():
         raise ParseError("df", "expected a number of bytes", excerpt=text[:80])
     return int(text)
+
+
+ROOM = ParsedSection("room", SOURCES, room)
+"""The node's capacity for guests: memory, CPUs, bridges and available storages."""
+STORAGES = ParsedSection("storages", STORAGE_SOURCES, room)
+"""Only the storage part of ROOM: which storages are available on the node, and how full they are."""

@@ -13,7 +13,6 @@ from pvefleet.core.node import Outcome
 from pvefleet.facts import black_box, guest_configs
 from pvefleet.facts.cluster import FactsScript, NodeReading, RawFacts, facts_script
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.section import Section
 from pvefleet.facts.sources import Answer
 
 Readings = Sequence[Outcome[NodeReading]]
@@ -26,7 +25,7 @@ QUESTION = facts_script([guest_configs.EVERYTHING])
 
 def complete(look: RawFacts, facts: ClusterFacts, ask: Callable[[str, FactsScript], Outcome[NodeReading]]) -> RawFacts:
     """Return *look* with the configuration files that were missing in it; *ask* takes a node's name in hosts.toml."""
-    teller = _teller(facts) if Section.GUEST_CONFIGS in look.sections else None
+    teller = _teller(facts) if guest_configs.GUEST_CONFIGS in look.sections else None
     if teller is None:
         return look
     reading = ask(teller.name, QUESTION).value

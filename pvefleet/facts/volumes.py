@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source, scaled
 
 
@@ -132,3 +133,7 @@ def _parse(text: str) -> tuple[StorageVolumes, ...]:
         )
         for storage, type_, said in found
     )
+
+
+VOLUMES = ParsedSection("volumes", SOURCES, volumes)
+"""Volumes and snapshots on non-ZFS storages that support snapshots. Expensive; used to find orphans."""

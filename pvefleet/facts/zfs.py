@@ -12,6 +12,7 @@ from parsers import zfs_list
 from parsers.errors import ParseError
 from parsers.zfs_list import ZfsEntry
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 
@@ -147,3 +148,9 @@ def _snapshots(text: str) -> tuple[VolumeSnapshot, ...]:
             raise ParseError("zfs_list", "a snapshot is missing numeric properties", excerpt=entry.name)
         found.append(VolumeSnapshot(entry.dataset, entry.snapshot or "", *map(int, numbers)))
     return tuple(found)
+
+
+ZFS = ParsedSection("zfs", SOURCES, zfs)
+"""The datasets of the node's pools, and the snapshots of guest volumes."""
+SNAPSHOT_SIZES = ParsedSection("snapshot-sizes", SIZE_SOURCES, sizes)
+"""Bytes used by each ZFS snapshot of a guest volume and by each saved VM state, by full name."""

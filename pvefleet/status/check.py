@@ -7,7 +7,7 @@ from operator import attrgetter
 
 from pvefleet.certificates.checks import certificate_findings
 from pvefleet.cluster import ceph_health
-from pvefleet.cluster.membership import Membership, membership
+from pvefleet.cluster.membership import membership
 from pvefleet.cluster.overload import adjust_for_overload
 from pvefleet.cluster.report_fields import by_severity, common
 from pvefleet.cluster.unread_sources import timeout_findings
@@ -15,7 +15,17 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.subject import same_subject
+from pvefleet.facts.ceph import CEPH
+from pvefleet.facts.certificates import CERTIFICATES
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.health import HEALTH
+from pvefleet.facts.preflight import PREFLIGHT
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.room import ROOM
+from pvefleet.facts.section import Section
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.findings.ha import GUEST_BOUND_TO_ITS_NODE
 from pvefleet.findings.health import SERVICE_DOWN
@@ -23,13 +33,38 @@ from pvefleet.findings.replication import NOT_REPLICATED
 from pvefleet.guests.guest_findings import guest_findings
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.ha.best_practices import best_practices
+from pvefleet.status import storage_checks
 from pvefleet.status.architecture import architecture_findings
 from pvefleet.status.check_links import among_guests, with_places
 from pvefleet.status.check_report import CheckReport, Waived, Waiver
 from pvefleet.status.check_sources import selected, source_findings
-from pvefleet.status.checks import status_findings
+from pvefleet.status.checks import STATUS_SECTIONS, status_findings
 from pvefleet.status.health import health_findings, unanswered
-from pvefleet.status.storage_checks import storage_findings
+from pvefleet.status.health_check import HealthCheck
+
+
+def all_checks(rpo_seconds: float | None = None) -> tuple[HealthCheck, ...]:
+    """Return the checks of ``cluster.check`` in report order; *rpo_seconds* is as in :func:`check_report`."""
+    guests = (GUESTS, GUEST_CONFIGS, HA, REPLICATION)
+    return (
+        HealthCheck(
+            lambda facts: status_findings(facts, membership(facts), rpo_seconds=rpo_seconds),
+            optional=(*STATUS_SECTIONS, GUEST_CONFIGS),
+        ),
+        HealthCheck(_of_guests, optional=guests),
+        HealthCheck(lambda facts: best_practices(facts, membership(facts)), optional=(*guests, ROOM)),
+        HealthCheck(ceph_health.standing_findings, optional=(CEPH,)),
+        HealthCheck(ceph_health.fault_findings, optional=(CEPH,)),
+        *storage_checks.CHECKS,
+        HealthCheck(_topology_findings, optional=(PREFLIGHT, GUEST_CONFIGS)),
+        HealthCheck(_host_findings, optional=(HEALTH, HA)),
+        HealthCheck(certificate_findings, optional=(CERTIFICATES,)),
+    )
+
+
+def checked_sections() -> frozenset[Section]:
+    """Return every section that some check reads."""
+    return frozenset(section for check in all_checks() for section in (*check.reads, *check.optional))
 
 
 def check_report(
@@ -51,24 +86,12 @@ def check_report(
         if not wanted or not any(entry.code.startswith(wanted) for entry in CATALOGUE):
             hint = f"list the codes of an area, for example: {PROGRAM} explain QUO"
             raise UsageError(f"--only {wanted!r} does not match any finding code", hint=hint)
-    members = membership(facts)
-    found = [
-        *status_findings(facts, members, rpo_seconds=rpo_seconds),
-        *_of_guests(facts, members),
-        *best_practices(facts, members),
-        *ceph_health.standing_findings(facts),
-        *ceph_health.fault_findings(facts),
-        *storage_findings(facts),
-        *with_places(facts, members, tuple(architecture_findings(facts, members))),
-        *among_guests(facts, members),
-        *health_findings(facts, members),
-        *(one for node in facts.responding_nodes for one in unanswered(node)),
-        *certificate_findings(facts),
-    ]
+    checks = all_checks(rpo_seconds)
+    found = [finding for check in checks for finding in check.run(facts)]
     # Several checks read the same source, and each reports its failure.
     found += source_findings(facts)
     found = list(dict.fromkeys(adjust_for_overload(facts, [*found, *timeout_findings(facts, found)])))
-    asked_for = by_severity(_without_duplicates(selected(facts, members, found, only) if only else found))
+    asked_for = by_severity(_without_duplicates(selected(facts, checks, found, only) if only else found))
     expired = tuple(waiver for waiver in waivers if waiver.expires < facts.taken_at[:10])
     valid = [waiver for waiver in waivers if waiver not in expired]
     covers = [(finding, _covering_waivers(finding, valid)) for finding in asked_for]
@@ -86,10 +109,22 @@ def check_report(
     )
 
 
-def _of_guests(facts: ClusterFacts, members: Membership) -> Iterator[Finding]:
+def _topology_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    members = membership(facts)
+    yield from with_places(facts, members, tuple(architecture_findings(facts, members)))
+    yield from among_guests(facts, members)
+
+
+def _host_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    yield from health_findings(facts, membership(facts))
+    for node in facts.responding_nodes:
+        yield from unanswered(node)
+
+
+def _of_guests(facts: ClusterFacts) -> Iterator[Finding]:
     if any(node.guests for node in facts.responding_nodes):
         inventory = guest_inventory(facts)
-        yield from guest_findings(facts, members, inventory, inventory.guests)
+        yield from guest_findings(facts, membership(facts), inventory, inventory.guests)
 
 
 def _without_duplicates(findings: Sequence[Finding]) -> Sequence[Finding]:

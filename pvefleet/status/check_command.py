@@ -9,12 +9,9 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.places import hosts_toml, project_root, typed_path
-from pvefleet.status.check import check_report
+from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.check_report import CheckReport, NagiosReport, nagios_report, nagios_unknown
 from pvefleet.status.waivers_command import load_waivers
-
-_MACHINES = (Section.REACH, Section.HEALTH, Section.CERTIFICATES, Section.RUNS, Section.NEXT_BOOT, Section.CEPH)
-_GUESTS = (Section.GUESTS, Section.GUEST_CONFIGS, Section.HA, Section.REPLICATION, Section.BLACK_BOX)
 
 
 def check(fleet: Fleet, *, only: str, waivers: str, nagios: bool) -> CheckReport | NagiosReport:
@@ -37,7 +34,7 @@ def checked(fleet: Fleet, *more: Section, only: str = "", waivers: str = "") -> 
     path = typed_path(waivers) if waivers else _beside_hosts_toml(fleet) / "waivers.toml"
     known = load_waivers(path, required=bool(waivers))
     codes = [one.strip() for one in only.split(",")] if only else []
-    facts = fleet.facts(*_MACHINES, *_GUESTS, Section.ROOM, Section.PREFLIGHT, *more)
+    facts = fleet.facts(*checked_sections(), *more)
     return facts, check_report(facts, only=codes, waivers=known, rpo_seconds=fleet.policy.rpo_seconds)
 
 

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from pvefleet.cluster.membership import Membership, in_no_cluster
+from pvefleet.cluster.membership import in_no_cluster, membership
 from pvefleet.cluster.node_health import unanswered
 from pvefleet.cluster.quorum import corosync_findings
 from pvefleet.cluster.reach import unread_nodes
 from pvefleet.cluster.unread_sources import FROM_COROSYNC
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.observation import ProblemKind, observations_at
+from pvefleet.facts.observation import ProblemKind, observations_at, observations_in
 from pvefleet.findings.pmxcfs import PMXCFS_HANGS, PMXCFS_NOT_RUNNING
+from pvefleet.status.health_check import HealthCheck
 
 _CONFIG = ("conf_running_file", "conf_cluster_file")
 _GUESTS = ("guests_owned", "guests_here", "guest_processes", "guests")
@@ -45,7 +46,10 @@ AREAS: Mapping[str, tuple[str, ...]] = {
     "VER": ("version", "health.corosync_version"),
     "OUT": ("",),
 }
-"""For each area, the attributes of :class:`NodeFacts` that its checks read. The empty path stands for all of them."""
+"""For each area, the attributes of :class:`NodeFacts` that its checks read. The empty path stands for all of them.
+
+A check that sets :attr:`HealthCheck.area` needs no entry here.
+"""
 
 
 def source_findings(facts: ClusterFacts) -> Iterator[Finding]:
@@ -65,14 +69,18 @@ def source_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def selected(
-    facts: ClusterFacts, members: Membership, findings: Sequence[Finding], only: Sequence[str]
+    facts: ClusterFacts, checks: Sequence[HealthCheck], findings: Sequence[Finding], only: Sequence[str]
 ) -> list[Finding]:
     """Return the *findings* whose codes begin with one of *only*, and those that explain their unread sources."""
     paths = [path for area, read in AREAS.items() if any(area.startswith(code[:3]) for code in only) for path in read]
-    causes = {(finding.code, finding.subject) for finding in unread_nodes(facts, members) if paths}
+    areas = tuple(code[:3] for code in only)
+    sections = [section for check in checks if check.area.startswith(areas) for section in check.reads]
+    unread = unread_nodes(facts, membership(facts)) if paths or sections else ()
+    causes = {(finding.code, finding.subject) for finding in unread}
     failures: set[Finding] = set()
     for node in facts.responding_nodes:
-        failed = [seen for seen in observations_at(node, paths) if seen.problem]
+        declared = (seen for section in sections for seen in observations_in(node.get(section)))
+        failed = [seen for seen in (*observations_at(node, paths), *declared) if seen.problem]
         if any(seen.kind is ProblemKind.SKIPPED or seen is node.pmxcfs for seen in failed):
             causes |= {(PMXCFS_HANGS, node.name), (PMXCFS_NOT_RUNNING, node.name)}
             failed.append(node.pmxcfs)

@@ -29,8 +29,15 @@ from pvefleet.cluster.status import (
     StatusReport,
 )
 from pvefleet.core.finding import Finding
+from pvefleet.facts.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.corosync import REACH
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.held_run import RUNS
+from pvefleet.facts.next_boot import NEXT_BOOT
 from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.replication import REPLICATION
 from pvefleet.findings.ha import HA_DISARMED, HA_FAILOVER_UNDER_WAY, IN_MAINTENANCE, WATCHDOG_WITHOUT_QUORUM
 from pvefleet.findings.node import NODE_DOWN
 from pvefleet.findings.quorum import COROSYNC_NOT_RUNNING, COROSYNC_SILENT, EXPECTED_VOTES_SET_BY_HAND
@@ -38,6 +45,9 @@ from pvefleet.findings.replication import JOB_DISABLED
 from pvefleet.guests.checks import guest_rows
 from pvefleet.ha.checks import ha_findings, ha_summary
 from pvefleet.replication.checks import replication_findings, replication_summary
+
+STATUS_SECTIONS = (REACH, RUNS, GUESTS, HA, REPLICATION, NEXT_BOOT, BLACK_BOX)
+"""The sections that ``cluster.status`` always reads."""
 
 _KINDS = {
     EXPECTED_VOTES_SET_BY_HAND: OverrideKind.EXPECTED_VOTES,

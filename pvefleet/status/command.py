@@ -6,33 +6,23 @@ from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster.status import StatusReport
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.fleet.fanout import beside
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.lost_disks import unsure
 from pvefleet.guests.snapshot_disks import view
-from pvefleet.status.checks import status_report
+from pvefleet.status.checks import STATUS_SECTIONS, status_report
 from pvefleet.status.clusters_report import ClustersReport, clusters_report
-
-_SECTIONS = (
-    Section.REACH,
-    Section.RUNS,
-    Section.GUESTS,
-    Section.HA,
-    Section.REPLICATION,
-    Section.NEXT_BOOT,
-    Section.BLACK_BOX,
-)
 
 
 def cluster_status(fleet: Fleet) -> StatusReport:
     """Return the report of ``cluster.status``."""
-    facts = replace(fleet, record=None).facts(*_SECTIONS)
+    facts = replace(fleet, record=None).facts(*STATUS_SECTIONS)
     # Thousands of configurations are read only where something depends on them.
-    configs = [Section.GUEST_CONFIGS] if unsure(view(facts)) else []
+    configs = [GUEST_CONFIGS] if unsure(view(facts)) else []
     # A recording holds a single read, so it is made once the sections are known.
     if configs or fleet.record:
-        facts = fleet.facts(*_SECTIONS, *configs)
+        facts = fleet.facts(*STATUS_SECTIONS, *configs)
     return status_report(facts, rpo_seconds=fleet.policy.rpo_seconds)
 
 

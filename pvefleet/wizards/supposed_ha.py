@@ -9,6 +9,7 @@ from parsers.ha_resources_cfg import HaResource
 from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.ha import HA
 from pvefleet.guests.guest_inventory import Guest
 from pvefleet.ha.rule_request import sid_of
 from pvefleet.ha.rule_settings import RuleSettings, with_group, with_rules
@@ -51,6 +52,6 @@ def _written(facts: ClusterFacts, view: HaView) -> ClusterFacts:
                 rules=replace(files.rules, value=tuple(view.rules or ())),
                 groups=replace(files.groups, value=tuple((view.groups or {}).values())),
             )
-            node = replace(node, ha=replace(node.ha, files=replace(node.ha.files, value=files)))
+            node = node.with_value(HA, replace(node.ha, files=replace(node.ha.files, value=files)))
         nodes.append(node)
     return replace(facts, nodes=tuple(nodes))

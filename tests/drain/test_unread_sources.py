@@ -12,12 +12,12 @@ from pvefleet.drain.drain_node import Drain
 from pvefleet.drain.guest_verdicts import Wish, guest_verdicts
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.facts.cluster import SOURCES, question
+from pvefleet.facts.cluster import question
 from tests.support.drain_stage import CONF, DrainWorld, cluster, inhabited
 
 TIMED_OUT = (124, "", "")
 DRAIN = Drain("pve02", stop_rest=True)
-SOURCE_NAMES = sorted({source.name for section in question(*DRAIN.reads).sections for source in SOURCES[section]})
+SOURCE_NAMES = sorted({source.name for section in question(*DRAIN.reads).sections for source in section.sources})
 
 
 def slow(world: DrainWorld, source: str, *nodes: str) -> DrainWorld:

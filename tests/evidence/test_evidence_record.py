@@ -15,7 +15,7 @@ from pvefleet.evidence.checks import judge, signs_of_life
 from pvefleet.evidence.evidence_probe import Probed, Sighting, Suspect
 from pvefleet.evidence.evidence_record import evidence, suspect
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.departure import Formation
+from pvefleet.facts.departure import EVIDENCE, Formation
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import Section
 from tests.support.device import Device
@@ -39,7 +39,7 @@ def facts_of(made: HaWorld, *, unchanged: float = 300.0) -> ClusterFacts:
     nodes = []
     for node in facts.nodes:
         members = frozenset(one.nodeid for one in node.quorum.value.members) if node.quorum.value else frozenset()
-        nodes.append(replace(node, formations=Seen("journal", (Formation(NOW - unchanged, members),))))
+        nodes.append(node.with_value(EVIDENCE, Seen("journal", (Formation(NOW - unchanged, members),))))
     return replace(facts, nodes=tuple(nodes))
 
 
@@ -314,7 +314,7 @@ class TestWatchdog:
         facts = facts_of(made)
         alone = frozenset({1})
         formed = Seen("journal", (Formation(NOW - 300, alone), Formation(NOW - 50, alone)))
-        facts = replace(facts, nodes=tuple(replace(node, formations=formed) for node in facts.nodes))
+        facts = replace(facts, nodes=tuple(node.with_value(EVIDENCE, formed) for node in facts.nodes))
         probed = nothing_heard(suspect(ENTRY, facts), "pve01")
         assert evidence(ENTRY, facts, Sighting(probed)).fencing[0].powerless == since
 

@@ -17,7 +17,7 @@ from pvefleet.core.inventory import Policy
 from pvefleet.core.node import CommandResult
 from pvefleet.facts import cluster, recording
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.section import Section, all_sections
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.waiting import Waiting
 from pvefleet.status.check import check_report
@@ -92,7 +92,7 @@ def test_overload_adds_only_the_load_finding_to_a_cluster_with_ha_and_replicatio
     before = codes(check_report(world.facts(*Section)))
     for name in names:
         world[name].load = OVERLOADED
-        world[name].delays = {source.name: 999 for sources in cluster.SOURCES.values() for source in sources}
+        world[name].delays = {source.name: 999 for section in all_sections().values() for source in section.sources}
         world[name].delays["pmxcfs"] = 999
 
     after = codes(check_report(world.facts(*Section)))

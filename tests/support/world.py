@@ -13,7 +13,7 @@ from pvefleet.core.inventory import Endpoint, NodeEntry
 from pvefleet.core.node import CommandResult, Outcome
 from pvefleet.facts import cluster as cluster_facts
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.section import Section, all_sections
 from tests.support.device import Device
 from tests.support.usual_answers import UsualAnswers
 
@@ -415,7 +415,7 @@ class _Scripted:
             return CommandResult(0, out + f"\n@{nonce} end 0 0\n".encode(), b"")
         late = {source for source, seconds in node.delays.items() if seconds > _timeout_of(source, stdin)}
         # What needs pmxcfs is skipped by the script itself where the probe fails.
-        every = [source for sources in cluster_facts.SOURCES.values() for source in sources]
+        every = [source for section in all_sections().values() for source in section.sources]
         bound = {source.name for source in every if source.needs_pmxcfs}
         probe_fails = "pmxcfs" in late or node.overrides.get("pmxcfs", (0,))[0] != 0
         for source in names.group(1).decode().split():
