@@ -9,7 +9,8 @@ from typing import ClassVar
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.engine.procedure import Lane
+from pvefleet.engine.recurring import RecurringProcedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.config import MEMBER_NOT_IN_INVENTORY
@@ -43,7 +44,7 @@ class Premise:
 
 
 @dataclass(frozen=True, slots=True)
-class ApplySnapshots(Procedure[Premise]):
+class ApplySnapshots(RecurringProcedure[Premise]):
     """Take the next snapshot of each guest, then prune it. Where taking fails, its old ones stay.
 
     Nobody is there to accept a risk: one that is about single guests keeps these, by name, and never the others.

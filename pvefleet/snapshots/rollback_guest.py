@@ -119,8 +119,7 @@ class RollbackGuest(Procedure[Premise]):
         """What comes next."""
         return f"{PROGRAM} guest.list"
 
-    @property
-    def confirmation(self) -> str:
+    def confirmation_text(self, premise: Premise | None) -> str:  # noqa: ARG002
         """Everything that the guest has written since is lost: both names have to be typed."""
         return f"{self.guest} {self.snapshot}"
 
