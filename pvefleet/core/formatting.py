@@ -1,4 +1,4 @@
-"""Durations and counts inside messages."""
+"""Format durations, counts, sizes and lists for messages and tables."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ _LISTED = 8
 
 
 def span(seconds: float) -> str:
-    """Return a duration in its two largest units: ``3d 4h``, ``5h 12m``, ``42m``, ``7s``."""
-    whole = int(seconds)
-    days, hours, minutes = whole // 86400, whole // 3600 % 24, whole // 60 % 60
+    """Return a duration in its two largest units, omitting a zero: ``3d 4h``, ``5h 12m``, ``2h``, ``42m``, ``7s``."""
+    total = int(seconds)
+    days, hours, minutes = total // 86400, total // 3600 % 24, total // 60 % 60
     if days:
         return f"{days}d {hours}h" if hours else f"{days}d"
     if hours:
         return f"{hours}h {minutes}m" if minutes else f"{hours}h"
-    return f"{minutes}m" if minutes else f"{whole}s"
+    return f"{minutes}m" if minutes else f"{total}s"
 
 
 def duration(seconds: float) -> str:
-    """Return a duration that matters to the second: ``53 s``, and from ten minutes on ``15m``, ``4h``."""
+    """Return a duration in seconds (``53 s``), or like :func:`span` if it is ten minutes or more."""
     return f"{seconds:.0f} s" if seconds < _LONG else span(seconds)
 
 
@@ -31,18 +31,29 @@ def count(number: int, thing: str) -> str:
 
 
 def size(number: int) -> str:
-    """Return bytes in the largest unit of which there is at least one: ``4.0 GiB``, ``512 B``."""
-    power = min(max(number.bit_length() - 1, 0) // 10, len(_UNITS) - 1)
+    """Return a byte count for a sentence: ``512 B``, ``4.0 GiB``."""
+    power = _largest_unit(number)
     return f"{number / 1024**power:.1f} {_UNITS[power]}" if power else f"{number} B"
 
 
+def compact_size(number: int) -> str:
+    """Return a byte count for a table column: ``512B``, ``4.0M``, ``1.2G``."""
+    power = _largest_unit(number)
+    return f"{number / 1024**power:.1f}{_UNITS[power][0]}" if power else f"{number}B"
+
+
+def _largest_unit(number: int) -> int:
+    """Return the index of the largest unit that is not larger than *number* bytes."""
+    return min(max(number.bit_length() - 1, 0) // 10, len(_UNITS) - 1)
+
+
 def named(names: Sequence[object], thing: str) -> str:
-    """Return one by its name, and several by their number: ``pve02``, ``3 nodes``."""
+    """Return the name of a single item, or else the number of items: ``pve02``, ``3 nodes``."""
     return str(names[0]) if len(names) == 1 else count(len(names), thing)
 
 
 def listed(things: Sequence[object]) -> str:
-    """Return the things one after another; of very many the first, and how many more there are."""
-    most = len(things) if len(things) <= _LISTED + 1 else _LISTED
-    more = f" and {len(things) - most} more" if len(things) > most else ""
-    return f"{', '.join(map(str, things[:most]))}{more}"
+    """Return a comma-separated list. A long list is shortened and ends with ``and N more``."""
+    shown = len(things) if len(things) <= _LISTED + 1 else _LISTED
+    more = f" and {len(things) - shown} more" if len(things) > shown else ""
+    return f"{', '.join(map(str, things[:shown]))}{more}"
