@@ -285,7 +285,7 @@ def failure(output: str) -> str:
             printed.clear()
         else:
             why = failure_words.reason(printed)
-            return f"{why} (exit {ended[1]})" if why else f"exit {ended[1]}"
+            return f"{why} (exit status {ended[1]})" if why else f"exit status {ended[1]}"
     return ""
 
 

@@ -40,7 +40,7 @@ def test_what_its_corosync_refuses_is_not_put_in_place_and_quoted(tmp_path: Path
     report = start(stage.process("one"))
 
     assert report.state is RunState.STUCK
-    assert report.steps[0].why.endswith(f"{SLEEPER} reported: parse error (exit 1)")
+    assert report.steps[0].why.endswith(f"{SLEEPER} reported: parse error (exit status 1)")
     assert files(stage) == ["corosync.conf"] * 3
     assert restarted(stage) == []
 

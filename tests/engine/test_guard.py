@@ -39,14 +39,14 @@ pytestmark = pytest.mark.clocked
         ("", ""),
         ("exit 0\n", ""),
         ("a warning\nexit 0\nexit 0\n", ""),
-        ("exit 1\n", "exit 1"),
-        ("first\nthe file is another one by now\n\nexit 3\n", "the file is another one by now (exit 3)"),
+        ("exit 1\n", "exit status 1"),
+        ("first\nthe file is another one by now\n\nexit 3\n", "the file is another one by now (exit status 3)"),
         (
             "ok\nexit 0\nJob for corosync.service failed\nexit 1\nlater\nexit 2\n",
-            "Job for corosync.service failed (exit 1)",
+            "Job for corosync.service failed (exit status 1)",
         ),
-        ("ok\nexit 0\nexit 124\n", "exit 124"),
-        ("cannot open 'x'\nusage:\n\tsnapshot [-r] <dataset@snap>\nexit 2\n", "cannot open 'x' (exit 2)"),
+        ("ok\nexit 0\nexit 124\n", "exit status 124"),
+        ("cannot open 'x'\nusage:\n\tsnapshot [-r] <dataset@snap>\nexit 2\n", "cannot open 'x' (exit status 2)"),
     ],
 )
 def test_the_first_command_that_failed_is_quoted(output: str, said: str) -> None:

@@ -174,7 +174,7 @@ def test_a_deletion_that_fails_again_and_again_leaves_no_lock(operator: Operator
     code, lines, _ = Changing(operator.hosts, tmp_path, "snapshot.delete", "100", "sent", "--yes").end()
 
     assert code == 21
-    why = "dataset is busy (exit 255); the snapshot was only partially deleted, after 5 attempts"
+    why = "dataset is busy (exit status 255); the snapshot was only partially deleted, after 5 attempts"
     assert lines[-1]["steps"][0]["why"].endswith(why)
     listed = operator.fab("snapshot.list", "--guests", "100", "--json")
     assert [(row["lock"], row["snapshots"][-1]["snapstate"]) for row in listed.document["guests"]] == [("", "delete")]
