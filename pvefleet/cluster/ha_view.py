@@ -87,7 +87,7 @@ class HaView:
     @property
     def nodes(self) -> frozenset[str]:
         """The cluster's nodes: those in the manager status or, if it lists none, all known nodes."""
-        return frozenset(self.node_states) or frozenset(agent.name for agent in self.agents)
+        return frozenset(self.node_states) or frozenset(lrm.name for lrm in self.agents)
 
     @property
     def used(self) -> bool:
@@ -107,9 +107,9 @@ class HaView:
         """
         if self.managed and self.node_states:
             return frozenset(node for node, state in self.node_states.items() if state == "online")
-        if all(agent.member is None for agent in self.agents):
+        if all(lrm.member is None for lrm in self.agents):
             return None
-        return frozenset(agent.name for agent in self.agents if agent.member)
+        return frozenset(lrm.name for lrm in self.agents if lrm.member)
 
     @property
     def all_know_rules(self) -> bool | None:

@@ -35,11 +35,11 @@ def as_disarmed(
         agents: the HA state of all nodes.
         present: the names of the files in /etc/pve/ha.
     """
-    observed = [agent for agent in agents if agent.units]
-    if manager is None or manager.disarm or not observed or not all(rests(agent) for agent in observed):
+    observed = [lrm for lrm in agents if lrm.units]
+    if manager is None or manager.disarm or not observed or not all(rests(lrm) for lrm in observed):
         return manager
-    crms_stopped = all(agent.units and agent.units.crm == "inactive" for agent in observed)
-    disarmed = crms_stopped and not any(agent.watchdog and agent.watchdog.armed for agent in observed)
+    crms_stopped = all(lrm.units and lrm.units.crm == "inactive" for lrm in observed)
+    disarmed = crms_stopped and not any(lrm.watchdog and lrm.watchdog.armed for lrm in observed)
     mode = "ignore" if KEPT_STATES in present else "freeze"
     return replace(manager, disarm=Disarm(mode, "disarmed" if disarmed else "disarming"))
 

@@ -1,7 +1,7 @@
-"""The best practices of HA, as far as facts tell: would it do its work if any one node failed now?
+"""Best-practice checks of HA: whether HA could recover its resources if any one node failed now.
 
-Each guest that HA keeps running has to find its disks and devices on every node that its rules allow, and memory where
-HA would put it. HA looks at none of that. Votes, links and daemons have findings of their own.
+Each started HA resource needs its disks and devices on every node that its rules allow, and enough memory on the node
+that HA would choose. HA itself checks none of that. Votes, links and daemons are covered by other findings.
 """
 
 from __future__ import annotations
@@ -36,18 +36,18 @@ from pvefleet.ha.hardware_watchdog import watchdog_findings
 from pvefleet.ha.rule_request import sid_of
 
 _STARTS = frozenset({None, "enabled", "started"})
-"""Configured states with which HA keeps a guest running."""
+"""The requested states in which HA keeps a guest running."""
 _MOST_LISTED = 40
-"""So many guests at most are named in one finding's evidence."""
+"""The maximum number of guests in the evidence of one finding."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Protected:
-    """A guest that HA keeps running.
+    """An HA resource whose requested state is ``started``.
 
     Attributes:
-        others: the nodes beside its own on which its rules let HA start it.
-        copies: the nodes that get copies of its disks.
+        others: the other nodes on which its rules allow HA to start it.
+        copies: the nodes to which its disks are replicated.
     """
 
     sid: str
@@ -58,16 +58,19 @@ class _Protected:
 
     @property
     def alone(self) -> tuple[str, ...]:
-        """What keeps it on its node, a clause each. A copy that only some nodes lack is a finding of replication."""
-        bare = [] if self.copies else [f"disk {disk.key} is local and not replicated" for disk in self.wants.disks]
-        return *self.wants.bound, *bare, *self.wants.devices
+        """Why the guest cannot leave its node. A replica that only some nodes lack is a replication finding."""
+        unreplicated = (
+            [] if self.copies else [f"disk {disk.key} is local and not replicated" for disk in self.wants.disks]
+        )
+        return *self.wants.bound, *unreplicated, *self.wants.devices
 
 
 def best_practices(facts: ClusterFacts, members: Membership, *, reported: Collection[int] = ()) -> Iterator[Finding]:
-    """Yield what would keep HA from its work when a node fails; nothing while it keeps no guest running.
+    """Yield findings for anything that would prevent a recovery after a node failure.
 
-    The *facts* hold HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM. Of what was not read nothing is said.
-    *reported* are the IDs of guests that the caller has already reported as unable to leave their node.
+    Requires HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM; data that was not read is not judged. Guests are
+    checked only if HA keeps them running. *reported* contains the IDs of guests that the caller has already reported
+    as unable to leave their node.
     """
     ha = ha_view(facts, members)
     yield from watchdog_findings(ha)
@@ -89,88 +92,90 @@ def _protected(facts: ClusterFacts, ha: HaView) -> Iterator[_Protected]:
         return
     nodes = frozenset(node for node in ha.nodes if ha.node_states.get(node) != "gone")
     allowed = held(ha)
-    copies: dict[int, set[str]] = defaultdict(set)
+    replica_nodes: dict[int, set[str]] = defaultdict(set)
     for job in view(facts).jobs:
         if job.remove_job is None:
-            copies[job.guest].add(job.target)
+            replica_nodes[job.guest].add(job.target)
     for guest in guest_inventory(facts).guests:
         sid = sid_of(guest)
         resource = ha.resources.get(sid)
         if resource is None or resource.state not in _STARTS or guest.conf is None or guest.outside:
             continue
-        wants = needs(guest.vmid, guest.type, guest.conf, storages)
-        others = (allowed.get(sid, nodes) & nodes) - {guest.node}
-        yield _Protected(sid, guest, wants, others, frozenset(copies.get(guest.vmid, ())))
+        requirements = needs(guest.vmid, guest.type, guest.conf, storages)
+        other_nodes = (allowed.get(sid, nodes) & nodes) - {guest.node}
+        yield _Protected(sid, guest, requirements, other_nodes, frozenset(replica_nodes.get(guest.vmid, ())))
 
 
 def _room(facts: ClusterFacts, members: Membership, ha: HaView, protected: Sequence[_Protected]) -> Iterator[Finding]:
-    """Yield the nodes that could not run what HA would put there; the numbers are those of ``ha.what-if``.
+    """Yield a finding for each node that lacks the memory for what HA would recover there, as ``ha.what-if`` does.
 
-    Only a cluster that is whole is judged: a node that is away or in maintenance, and HA that is disarmed, have
-    findings of their own.
+    The check is skipped if a node is offline or in maintenance, or if HA is disarmed. These have their own findings.
     """
-    whole = all(agent.member and ha.node_states.get(agent.name, "online") == "online" for agent in ha.agents)
+    all_online = all(lrm.member and ha.node_states.get(lrm.name, "online") == "online" for lrm in ha.agents)
     free = {
         node.name: node.room.machinery.value.free
         for node in facts.responding_nodes
         if node.room and node.room.machinery.value
     }
-    if not whole or not free or (ha.manager and ha.manager.disarm):
+    if not all_online or not free or (ha.manager and ha.manager.disarm):
         return
     nodes, quorum = ha.available or frozenset(), quorum_row(facts, members)
     votes = {peer.name: peer.votes for peer in members.peers}
     failing: dict[str, list[str]] = defaultdict(list)
-    most: Counter[str] = Counter()
+    peak: Counter[str] = Counter()
     for lost in sorted(nodes):
         if quorum.total is None or quorum.needed is None or quorum.total - votes.get(lost, 0) < quorum.needed:
-            continue  # HA would start nothing: the number of votes has a finding
-        others = nodes - {lost}
-        own = sum(size_of(one.guest).memory for one in protected if one.guest.node == lost)
-        if own <= min((free.get(node, 0) for node in others), default=0):
-            continue  # each of the others has room for all of them
-        more = _arriving(facts, estimate(facts, ha, lost=frozenset({lost})).outcomes, protected)
-        for node in sorted(others & free.keys()):
-            if more[node] > free[node]:
+            continue  # Without quorum HA would start nothing. The vote count has its own finding.
+        survivors = nodes - {lost}
+        displaced_memory = sum(size_of(resource.guest).memory for resource in protected if resource.guest.node == lost)
+        if displaced_memory <= min((free.get(node, 0) for node in survivors), default=0):
+            continue  # Every other node has enough memory for all of these guests.
+        demand = _arriving(facts, estimate(facts, ha, lost=frozenset({lost})).outcomes, protected)
+        for node in sorted(survivors & free.keys()):
+            if demand[node] > free[node]:
                 failing[node].append(lost)
-                most[node] = max(most[node], more[node])
-    for node, lost_ones in failing.items():
-        which = lost_ones[0] if len(lost_ones) == 1 else f"one of {listed(lost_ones)}"
-        what = f"HA would move guests with {size(most[node])} of memory to {node}, which has {size(free[node])} free"
+                peak[node] = max(peak[node], demand[node])
+    for node, lost_nodes in failing.items():
+        cause = lost_nodes[0] if len(lost_nodes) == 1 else f"one of {listed(lost_nodes)}"
+        effect = f"HA would move guests with {size(peak[node])} of memory to {node}, which has {size(free[node])} free"
         fix = (
             "Free memory on {subject}, or make some guests prefer another node. Simulate the failure: "
             "`pvefleet ha.what-if --lost {lost}`"
         )
-        yield NODE_TOO_SMALL.finding(node, f"if {which} failed, {what}", fix=fix, lost=lost_ones[0])
+        yield NODE_TOO_SMALL.finding(node, f"if {cause} failed, {effect}", fix=fix, lost=lost_nodes[0])
 
 
 def _arriving(facts: ClusterFacts, outcomes: Mapping[str, Outcome], protected: Sequence[_Protected]) -> Counter[str]:
-    """Return the memory that each node would have to give more than now."""
-    more: Counter[str] = Counter()
-    for one in protected:
-        outcome = outcomes.get(one.sid)
+    """Return the additional memory that each node would have to provide."""
+    demand: Counter[str] = Counter()
+    for resource in protected:
+        outcome = outcomes.get(resource.sid)
         if outcome is None or not outcome.runs or outcome.target in ("", outcome.source):
             continue
-        if not fit_of(facts, one.guest, outcome).obstacles:
-            more[outcome.target] += size_of(one.guest).memory
-            if one.guest.state is GuestState.RUNNING:
-                more[outcome.source] -= size_of(one.guest).memory
-    return more
+        if not fit_of(facts, resource.guest, outcome).obstacles:
+            demand[outcome.target] += size_of(resource.guest).memory
+            if resource.guest.state is GuestState.RUNNING:
+                demand[outcome.source] -= size_of(resource.guest).memory
+    return demand
 
 
 def _alone(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[Finding]:
-    """Yield the guests that could start on their own node alone, though their rules allow others."""
-    found = [one for one in protected if one.others and one.alone]
-    if found:
-        fix, names = next(filter(None, (_way_out(facts, one) for one in found)), ("", {}))
-        message = f"{count(len(found), 'HA resource')} cannot start on another node: {_names(found)}"
-        evidence = [f"{one.sid} {one.guest.name or ''}".rstrip() + f": {'; '.join(one.alone)}" for one in found]
+    """Yield a finding for the guests that can start only on their current node although their rules allow others."""
+    pinned = [resource for resource in protected if resource.others and resource.alone]
+    if pinned:
+        fix, names = next(filter(None, (_way_out(facts, resource) for resource in pinned)), ("", {}))
+        message = f"{count(len(pinned), 'HA resource')} cannot start on another node: {_names(pinned)}"
+        evidence = [
+            f"{resource.sid} {resource.guest.name or ''}".rstrip() + f": {'; '.join(resource.alone)}"
+            for resource in pinned
+        ]
         subject = facts.cluster or facts.here or "cluster"
-        vmids = [resource.guest.vmid for resource in found]
+        vmids = [resource.guest.vmid for resource in pinned]
         yield GUEST_BOUND_TO_ITS_NODE.finding(subject, message, _some(evidence), fix=fix, affected=vmids, **names)
 
 
 def _way_out(facts: ClusterFacts, one: _Protected) -> tuple[str, dict[str, Named]] | None:
-    """Return a fix for one guest, with its names; None where nothing was seen that would help."""
+    """Return a fix for one guest and the values for its placeholders, or None if no fix is known."""
     vmid, node, conf = one.guest.vmid, one.guest.node, one.guest.conf
     if one.wants.devices:
         fix = (
@@ -188,42 +193,44 @@ def _way_out(facts: ClusterFacts, one: _Protected) -> tuple[str, dict[str, Named
             "`pvefleet replication.create {guest} {node}`"
         )
         return (fix, {"guest": vmid, "node": target}) if target else None
-    machine = one.guest.type == "qemu"
-    content = "images" if machine else "rootdir"
+    is_vm = one.guest.type == "qemu"
+    content = "images" if is_vm else "rootdir"
     shared = (
         storage.id
         for storage in storages.values()
         if is_shared(storage) and content in (storage.content or ("images",))
     )
-    place = next((name for name in shared if all(name in working.get(n, ()) for n in (node, *one.others))), "")
+    shared_storage = next(
+        (name for name in shared if all(name in working.get(member, ()) for member in (node, *one.others))), ""
+    )
     disk = next((disk.key for disk in disks if not disk.name.startswith("/")), "")
-    if not place or not disk:
+    if not shared_storage or not disk:
         return None
-    move = ("qm", "disk", "move") if machine else ("pct", "move-volume")
+    move = ("qm", "disk", "move") if is_vm else ("pct", "move-volume")
     fix = "Move the disks to shared storage, on {node}: `{change}`"
-    return fix, {"node": node, "change": (*move, str(vmid), disk, place, "--delete", "1")}
+    return fix, {"node": node, "change": (*move, str(vmid), disk, shared_storage, "--delete", "1")}
 
 
 def _working(facts: ClusterFacts) -> Mapping[str, frozenset[str]]:
-    """Return the storages that work on each node that said so."""
+    """Return the active storages of each node that reported its storage status."""
     return {
-        node.name: frozenset(one.name for one in node.room.storages.value if one.status == "active")
+        node.name: frozenset(storage.name for storage in node.room.storages.value if storage.status == "active")
         for node in facts.responding_nodes
         if node.room and node.room.storages.value is not None
     }
 
 
 def _storages(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[Finding]:
-    """Yield storages that a node lacks on which HA may start their guests: left out there, or not working."""
+    """Yield a finding for each storage that is not enabled or not active on a node where HA may start its guests."""
     aliases = {node.pve_name: node.name for node in facts.nodes}
     configured, working = view(facts).storages or {}, _working(facts)
-    for name, users in _users(protected, lambda one: one.wants.storages):
+    for name, users in _users(protected, lambda resource: resource.wants.storages):
         storage = configured.get(name)
         if storage is None or storage.disabled:
             continue
-        wanted = frozenset(node for one in users for node in one.others)
-        given = frozenset(aliases.get(node, node) for node in storage.nodes) or wanted
-        if left_out := wanted - given:
+        needed_on = frozenset(node for resource in users for node in resource.others)
+        enabled_on = frozenset(aliases.get(node, node) for node in storage.nodes) or needed_on
+        if left_out := needed_on - enabled_on:
             nodes = [*storage.nodes, *(node.pve_name for node in facts.nodes if node.name in left_out)]
             fix = (
                 "If those nodes cannot reach the storage, exclude them with a strict node affinity rule. Otherwise add "
@@ -236,7 +243,7 @@ def _storages(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[
                 node=users[0].guest.node,
                 nodes=",".join(nodes),
             )
-        if down := [node for node in sorted(wanted & given) if node in working and name not in working[node]]:
+        if down := [node for node in sorted(needed_on & enabled_on) if node in working and name not in working[node]]:
             yield GUEST_BOUND_TO_ITS_NODE.finding(
                 name,
                 f"storage {name} is not active on {_where(down, users)}",
@@ -246,26 +253,28 @@ def _storages(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[
 
 
 def _devices(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[Finding]:
-    """Yield mapped devices that a node lacks on which HA may start their guests."""
+    """Yield a finding for each resource mapping that has no device on a node where HA may start its guests."""
     aliases = {node.pve_name: node.name for node in facts.nodes}
     mappings = next(
         (node.room.mappings.value for node in facts.responding_nodes if node.room and node.room.mappings.value), ()
     )
-    having = {one.name: frozenset(aliases.get(node, node) for node in one.nodes) for one in mappings}
-    for name, users in _users(protected, lambda one: [device.name for device in one.wants.mapped]):
-        there = having.get(name)
-        if there and (lacking := frozenset(node for one in users for node in one.others) - there):
+    mapped_nodes = {mapping.name: frozenset(aliases.get(node, node) for node in mapping.nodes) for mapping in mappings}
+    for name, users in _users(protected, lambda resource: [device.name for device in resource.wants.mapped]):
+        available_on = mapped_nodes.get(name)
+        if available_on and (
+            missing_on := frozenset(node for resource in users for node in resource.others) - available_on
+        ):
             fix = (
                 "Add a device of each missing node to the mapping, or restrict the guests to the nodes that have one: "
                 "`pvefleet ha.add-rule {name} --guests {guests} --prefer {nodes} --strict`"
             )
             yield GUEST_BOUND_TO_ITS_NODE.finding(
                 name,
-                f"resource mapping {name} has no device on {_where(lacking, users)}",
+                f"resource mapping {name} has no device on {_where(missing_on, users)}",
                 fix=fix,
                 name=f"with-{name}",
-                guests=",".join(str(one.guest.vmid) for one in users if one.others & lacking),
-                nodes="/".join(sorted(there)),
+                guests=",".join(str(resource.guest.vmid) for resource in users if resource.others & missing_on),
+                nodes="/".join(sorted(available_on)),
             )
 
 
@@ -279,10 +288,10 @@ def _other_needs(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterat
     doubts: dict[int, list[Doubt]] = defaultdict(list)
     unfit: dict[str, dict[str, str]] = defaultdict(dict)
     for guest in protected:
-        # Storages and devices have findings of their own, with a specific fix.
-        wants = replace(guest.wants, storages=frozenset(), devices=(), mapped=())
+        # Storages and devices have their own findings, with a specific fix.
+        requirements = replace(guest.wants, storages=frozenset(), devices=(), mapped=())
         for name in sorted(guest.others & nodes.keys()):
-            fit = can_start(wants, nodes[name])
+            fit = can_start(requirements, nodes[name])
             if fit.obstacles:
                 unfit[name][guest.sid] = fit.why
             else:
@@ -293,7 +302,7 @@ def _other_needs(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterat
     )
     for name, reasons in sorted(unfit.items()):
         message = f"HA may start {shortened(list(reasons))} on {name}, where the start would fail"
-        evidence = [f"{sid}: {why}" for sid, why in reasons.items()]
+        evidence = [f"{sid}: {reason}" for sid, reason in reasons.items()]
         vmids = [resource.guest.vmid for resource in protected if resource.sid in reasons]
         yield GUEST_BOUND_TO_ITS_NODE.finding(name, message, _some(evidence), fix=fix, affected=vmids)
     yield from doubt_findings(doubts, report=True)
@@ -302,24 +311,24 @@ def _other_needs(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterat
 def _users(
     protected: Sequence[_Protected], uses: Callable[[_Protected], Iterable[str]]
 ) -> Sequence[tuple[str, Sequence[_Protected]]]:
-    """Return things by their names, each with the guests that use it."""
-    found: dict[str, list[_Protected]] = defaultdict(list)
-    for one in protected:
-        for name in uses(one):
-            found[name].append(one)
-    return sorted(found.items())
+    """Return each name that *uses* yields, sorted, with the resources that use it."""
+    users: dict[str, list[_Protected]] = defaultdict(list)
+    for resource in protected:
+        for name in uses(resource):
+            users[name].append(resource)
+    return sorted(users.items())
 
 
 def _where(nodes: Collection[str], users: Sequence[_Protected]) -> str:
-    """Return nodes that lack something, and the guests that HA may start there."""
-    theirs = [one for one in users if one.others.intersection(nodes)]
-    return f"{listed(sorted(nodes))}, where HA may start {_names(theirs)}"
+    """Describe *nodes* and the guests that HA may start on them."""
+    affected = [resource for resource in users if resource.others.intersection(nodes)]
+    return f"{listed(sorted(nodes))}, where HA may start {_names(affected)}"
 
 
 def _names(guests: Sequence[_Protected]) -> str:
-    return shortened([one.sid for one in guests])
+    return shortened([resource.sid for resource in guests])
 
 
 def _some(lines: Sequence[str]) -> list[str]:
-    more = len(lines) - _MOST_LISTED
-    return [*lines[:_MOST_LISTED], *([f"and {more} more"] if more > 0 else [])]
+    omitted = len(lines) - _MOST_LISTED
+    return [*lines[:_MOST_LISTED], *([f"and {omitted} more"] if omitted > 0 else [])]

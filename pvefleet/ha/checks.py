@@ -1,4 +1,4 @@
-"""HA's reports as pure functions of the facts, and its share of the reports about the whole cluster."""
+"""Pure functions that build the HA reports from facts, and HA's part of the cluster-wide reports."""
 
 from __future__ import annotations
 
@@ -29,20 +29,20 @@ from pvefleet.ha.ha_rule_findings import copy_findings, group_findings, rule_fin
 
 
 def ha_report(facts: ClusterFacts) -> HaReport:
-    """Return the report of ``ha.status``; takes facts with HA, and HA_HISTORY for the last failover."""
+    """Return the report of ``ha.status``. Requires the HA section, and HA_HISTORY for the last failover."""
     members = membership(facts)
     view = ha_view(facts, members)
     judged = judge(view)
     services = service_rows(facts, view, judged)
     findings = [*_around(facts, members), *_of_ha(facts, members, view, judged, services)]
-    last, seen = _last_failover(facts)
+    last, journal_nodes = _last_failover(facts)
     return HaReport(
         **common(facts, findings),
         quorum=quorum_row(facts, members),
         summary=summary(view, services),
         manager=manager_row(view),
         last_failover=last,
-        failovers_seen=seen,
+        failovers_seen=journal_nodes,
         groups=group_rows(judged),
         services=services,
         rules=rule_rows(judged),
@@ -55,7 +55,7 @@ def ha_rules_report(facts: ClusterFacts) -> HaRulesReport:
     members = membership(facts)
     view = ha_view(facts, members)
     judged = judge(view)
-    rules = [one for one in judged if one.constraint.kind is not RuleKind.GROUP]
+    rules = [evaluation for evaluation in judged if evaluation.constraint.kind is not RuleKind.GROUP]
     services = service_rows(facts, view, rules)
     findings = [*_around(facts, members), *_of_rules(facts, members, view, rules)]
     return HaRulesReport(
@@ -71,27 +71,27 @@ def ha_groups_report(facts: ClusterFacts) -> HaGroupsReport:
     members = membership(facts)
     view = ha_view(facts, members)
     judged = judge(view)
-    groups = [one for one in judged if one.constraint.kind is RuleKind.GROUP]
+    groups = [evaluation for evaluation in judged if evaluation.constraint.kind is RuleKind.GROUP]
     services = service_rows(facts, view, groups)
     findings = [*_around(facts, members), *_of_rules(facts, members, view, groups)]
-    modern = view.all_know_rules
+    supports_rules = view.all_know_rules
     return HaGroupsReport(
         **common(facts, findings),
         seen_by=view.speaker,
-        migrated=None if view.groups is None or modern is None else modern and not view.groups,
+        migrated=None if view.groups is None or supports_rules is None else supports_rules and not view.groups,
         groups=group_rows(judged),
         services=tuple(row for row in services if row.placements),
     )
 
 
 def ha_summary(facts: ClusterFacts, members: Membership) -> HaSummary:
-    """Return HA in one line for a report about the whole cluster."""
+    """Return the one-line summary of HA for a cluster-wide report."""
     view = ha_view(facts, members)
     return summary(view, service_rows(facts, view, judge(view)))
 
 
 def ha_findings(facts: ClusterFacts, members: Membership) -> tuple[Finding, ...]:
-    """Return the findings about HA alone, for a report that has those about nodes, quorum and pmxcfs already."""
+    """Return only the findings about HA, for a report that already has those about nodes, quorum and pmxcfs."""
     view = ha_view(facts, members)
     judged = judge(view)
     return by_severity(_of_ha(facts, members, view, judged, service_rows(facts, view, judged)))
@@ -123,7 +123,7 @@ def _of_rules(facts: ClusterFacts, members: Membership, view: HaView, judged: Se
 
 
 def _around(facts: ClusterFacts, members: Membership) -> list[Finding]:
-    """Return what is wrong underneath HA: quorum, nodes that were not read, corosync, pmxcfs, clocks, versions."""
+    """Return the findings about what HA depends on: quorum, unreachable nodes, corosync, pmxcfs, clocks, versions."""
     return [
         *quorum_findings(facts, members),
         *unread_nodes(facts, members),
@@ -133,16 +133,20 @@ def _around(facts: ClusterFacts, members: Membership) -> list[Finding]:
 
 
 def _last_failover(facts: ClusterFacts) -> tuple[FailoverRow | None, tuple[str, ...]]:
-    """Return the last failover in any journal, and whose journals were read: the manager's place moves."""
+    """Return the last failover in any node's journal, and the nodes that were searched. The master can change."""
     aliases = {node.pve_name: node.name for node in facts.nodes}
-    read = {
+    failovers_by_node = {
         node.name: node.ha.failovers.value
         for node in facts.responding_nodes
         if node.ha and node.ha.failovers and node.ha.failovers.value is not None
     }
-    last = max((one for failovers in read.values() for one in failovers), key=lambda one: one.at, default=None)
+    last = max(
+        (failover for failovers in failovers_by_node.values() for failover in failovers),
+        key=lambda failover: failover.at,
+        default=None,
+    )
     if last is None:
-        return None, tuple(read)
+        return None, tuple(failovers_by_node)
     at = datetime.fromtimestamp(int(last.at), tz=UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     row = FailoverRow(at, last.sid, aliases.get(last.source, last.source), aliases.get(last.target, last.target))
-    return row, tuple(read)
+    return row, tuple(failovers_by_node)

@@ -1,4 +1,4 @@
-"""``ha.disarm`` and ``ha.arm``: HA switched off for work on the whole cluster, and on again."""
+"""``ha.disarm`` and ``ha.arm``: suspend HA for work on the whole cluster, and resume it."""
 
 from __future__ import annotations
 
@@ -28,14 +28,15 @@ from pvefleet.ha.guest_steps import IGNORED, STARTED, settings_of, writer
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on: the node whose ``ha-manager`` is asked, and how HA is.
+    """The state of HA on which the plan depends.
 
     Attributes:
-        used: is any guest under it?
-        disarmed: is it, or on its way there?
-        frozen: guests of nodes that are away: HA recovers none of them once it is armed.
-        services: the nodes in the order in which their HA services are stopped, where that is how it is disarmed.
-        waiting: orders that the manager takes up once it is back.
+        through: the node on which ``ha-manager`` runs.
+        used: whether there are any HA resources.
+        disarmed: whether HA is disarmed or disarming.
+        frozen: the frozen resources on offline nodes. HA does not recover them after it is armed.
+        services: the nodes in the order in which their HA services are stopped, if HA is disarmed by that method.
+        waiting: the queued commands that the CRM runs when it starts again.
         promises: the guests that HA starts or stops once it is armed.
     """
 
@@ -54,13 +55,13 @@ class _SwitchHa(Procedure[Premise]):
     premise_type: ClassVar[type[Premise]] = Premise
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
-        """Nothing: what has to hold is the step's gate."""
+        """Yield no findings, because the step's gate checks all preconditions."""
         yield from ()
 
 
 @dataclass(frozen=True, slots=True)
 class DisarmHa(_SwitchHa):
-    """Disarm HA. *mode* is what becomes of its guests meanwhile: ``freeze`` or ``ignore``."""
+    """Disarm HA. *mode* is the resource mode while HA is disarmed: ``freeze`` or ``ignore``."""
 
     name: ClassVar[str] = "ha.disarm"
     depends_on: ClassVar[tuple[str, ...]] = ("version",)
@@ -69,11 +70,10 @@ class DisarmHa(_SwitchHa):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return "disarm HA"
 
     def summary_of(self, premise: Premise) -> str:
-        """Return the same, and what it comes to where the manager cannot be told."""
+        """Return the summary, and mention the stopped services if the CRM does not support ``disarm-ha``."""
         if not premise.services:
             return self.summary
         nodes = named(premise.services, "node")
@@ -81,11 +81,10 @@ class DisarmHa(_SwitchHa):
 
     @property
     def nothing_to_do_reason(self) -> str:
-        """Why nothing has to be done."""
         return "HA is already disarmed or has no resources"
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return how HA is now, and whether its manager can be told."""
+        """Record the current state of HA, and whether it must be disarmed by stopping its services."""
         view = _view(facts)
         disarmed = is_told(view) or stopped_ha.stopped(facts).met
         services = () if disarmed or stopped_ha.can_be_told(facts) else stopped_ha.order(facts)
@@ -96,18 +95,18 @@ class DisarmHa(_SwitchHa):
         return ("no downtime; HA does not restart or recover any guest until it is armed again",)
 
     def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
-        """Return how long it stays so, and what must not be done meanwhile."""
-        ways = (f"HA recovers no guests until you arm it again: {PROGRAM} ha.arm",)
+        """Explain how to arm HA again, and what to avoid until then."""
+        notes = (f"HA recovers no guests until you arm it again: {PROGRAM} ha.arm",)
         if not premise.services or self.mode == "ignore":
-            return ways
+            return notes
         return (
-            *ways,
+            *notes,
             "While HA is disarmed, qm and pct requests for HA resources stay queued. A node that shuts down or reboots "
             "kills its running HA guests.",
         )
 
     def alternatives(self, step: str) -> tuple[str, ...]:  # noqa: ARG002
-        """Return what to do about an agent that does not stop."""
+        """Explain what to do if an LRM does not stop."""
         return (
             "Never kill an LRM: the watchdog would reset its node. An LRM does not stop while HA is migrating one of "
             "its resources. To release that resource, run ha-manager set SID --state ignored. Find the resource: "
@@ -115,19 +114,19 @@ class DisarmHa(_SwitchHa):
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the one step; none where HA is disarmed."""
+        """Yield the step that disarms HA; nothing if HA is already disarmed or has no resources."""
         if premise.used and not premise.disarmed:
             step = disarmed_ha.disarm_step(premise.through, self.mode, stops=premise.services)
-            back = disarmed_ha.arm_step(premise.through, starts=premise.services)
-            yield Lane((replace(step, temporary=True, undo=back),))
+            rearm = disarmed_ha.arm_step(premise.through, starts=premise.services)
+            yield Lane((replace(step, temporary=True, undo=rearm),))
 
 
 @dataclass(frozen=True, slots=True)
 class ArmHa(_SwitchHa):
-    """Arm HA again, once every node is there or proven down.
+    """Arm HA again, once every node is online or confirmed down.
 
     Attributes:
-        off: node and how it is known that it is off, where no BMC can prove it.
+        off: pairs of a node and the operator's statement of how it is known to be off, if no BMC can confirm that.
     """
 
     name: ClassVar[str] = "ha.arm"
@@ -137,50 +136,47 @@ class ArmHa(_SwitchHa):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return "arm HA"
 
     def summary_of(self, premise: Premise) -> str:
-        """Return the same, and what HA does at once."""
-        orders = f"; the CRM then runs its queued commands: {', '.join(premise.waiting)}" if premise.waiting else ""
+        """Return the summary, with the queued commands and shutdowns that HA carries out as soon as it is armed."""
+        queued = f"; the CRM then runs its queued commands: {', '.join(premise.waiting)}" if premise.waiting else ""
         stopped = [promise for promise in premise.promises if not promise.running]
         if not stopped:
-            return f"{self.summary}{orders}"
+            return f"{self.summary}{queued}"
         labels = named([promise.label for promise in stopped], "guest")
         return (
-            f"{self.summary}{orders}; HA shuts down {labels} ({shutdown_warning([promise.sid for promise in stopped])})"
+            f"{self.summary}{queued}; HA shuts down {labels} ({shutdown_warning([promise.sid for promise in stopped])})"
         )
 
     @property
     def nothing_to_do_reason(self) -> str:
-        """Why nothing has to be done."""
         return "HA is already armed"
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return how HA was disarmed: its manager was told, or its services were stopped, on some nodes at least."""
+        """Record how HA was disarmed: by the CRM command, or by stopping its services on at least some nodes."""
         view = _view(facts)
-        told = is_told(view)
-        off = bool(stopped_ha.resting(facts, view)) or kept_states.are_kept(view)
-        services = stopped_ha.order(facts) if off and not told else ()
-        orders = view.files.commands.value if services and view.files else None
+        natively_disarmed = is_told(view)
+        services_stopped = bool(stopped_ha.resting(facts, view)) or kept_states.are_kept(view)
+        services = stopped_ha.order(facts) if services_stopped and not natively_disarmed else ()
+        queue = view.files.commands.value if services and view.files else None
         return Premise(
             writer(facts, view),
             view.used,
-            disarmed=told or bool(services),
+            disarmed=natively_disarmed or bool(services),
             frozen=disarmed_ha.left_frozen(facts, view),
             services=services,
-            waiting=orders.lines if orders else (),
+            waiting=queue.lines if queue else (),
             promises=tuple(_pending_changes(facts, view)),
         )
 
     @property
     def operator_statements(self) -> Mapping[str, OperatorStatement]:
-        """What the operator states of each node."""
         return {node: OperatorStatement(sentence(node), how) for node, how in self.off}
 
     @property
     def confirmation(self) -> str:
-        """What has to be typed: that the nodes are off."""
+        """The text that the operator must type to confirm that the nodes are off."""
         return ", ".join(sentence(node) for node, _ in self.off)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
@@ -191,7 +187,7 @@ class ArmHa(_SwitchHa):
         )
 
     def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
-        """Return how guests are recovered that HA leaves with their dead node."""
+        """Explain how to recover the resources that stay frozen on a node that is down."""
         return tuple(
             f"{sid} stays frozen because its node is down. To have HA recover it, run ha-manager set {sid} --state "
             f"ignored, wait until {PROGRAM} ha.status shows it as ignored, then run: ha-manager set {sid} --state "
@@ -202,13 +198,13 @@ class ArmHa(_SwitchHa):
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield the step that arms HA and the verification of its guests; nothing if HA is armed."""
         if premise.disarmed:
-            # Nobody waits for a node that is away: whoever arms HA wants to know now.
+            # Fail immediately instead of waiting for an offline node: the operator wants the answer now.
             step = disarmed_ha.arm_step(premise.through, starts=premise.services)
             yield Lane((replace(step, gate_timeout=0.0, atomic=True), *guest_state.verification_step(premise.promises)))
 
 
 def _pending_changes(facts: ClusterFacts, view: HaView) -> Iterator[GuestPromise]:
-    """Yield the requested state of each HA guest that is known to be in the other state. HA leaves errors alone."""
+    """Yield the requested state of each HA resource that is known to differ from it. HA skips resources in error."""
     for present in guest_state.unchanged(guest_inventory(facts).guests):
         resource, service = (view.resources or {}).get(present.sid), view.services.get(present.sid)
         if resource is None or resource.state == IGNORED or (service and service.state == "error"):

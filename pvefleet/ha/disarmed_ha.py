@@ -1,7 +1,7 @@
-"""HA disarmed around steps that its watchdogs would punish: corosync restarted or reconfigured, a link cut.
+"""Steps that disarm HA around work that could trigger its watchdogs, such as a corosync restart or a link change.
 
-Guests run on, nothing is fenced or recovered meanwhile. What is disarmed here is armed again at the end, by undoing the
-run, or by ``run.clean``; HA that somebody else had disarmed before is left as it is.
+Guests keep running, and nothing is fenced or recovered meanwhile. HA is armed again at the end of the run, by undoing
+the run, or by ``run.clean``. If HA was already disarmed before the run, it is left disarmed.
 """
 
 from __future__ import annotations
@@ -26,21 +26,21 @@ from pvefleet.ha import kept_states, stopped_ha
 _MOVING = frozenset({"migrate", "relocate", "fence", "recovery"})
 _READS = frozenset({Section.HA})
 _WITHIN = 120.0
-"""Seconds. HA works in rounds of 10 s, which no setting changes: disarming takes about 20, arming 30, some more."""
+"""Seconds. HA works in fixed cycles of 10 s: disarming takes about 20 s and arming about 30 s, sometimes longer."""
 _MANAGER_LOCK_TIMEOUT = 120.0
 """After a cluster has been powered on, the CRM waits this long for the manager lock of its previous boot to expire."""
 _PATIENCE = 30.0
-"""Seconds for which a cluster may still be coming together that a run was cut off in."""
+"""Seconds to wait for the cluster to form again after an interrupted run."""
 _SECONDS = 15.0
 
 
 def needed(facts: ClusterFacts) -> bool:
-    """Is any watchdog armed, or not seen, and HA not disarmed already?"""
+    """Return whether HA must be disarmed: it is not disarmed yet, and some watchdog is armed or unknown."""
     return not cluster_health.disarmed(facts).met and bool(cluster_health.armed_nodes(facts))
 
 
 def findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield each node whose manager cannot be told to disarm HA, where it has to be: the office may move there."""
+    """If HA must be disarmed, yield a finding for each node whose CRM cannot do that. Any node may become master."""
     if not needed(facts):
         return
     for node in facts.responding_nodes:
@@ -51,10 +51,10 @@ def findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def around(steps: Iterable[Step], *, through: str) -> tuple[Step, ...]:
-    """Return *steps* with HA disarmed before the first and armed again after the last.
+    """Return *steps* preceded by a step that disarms HA and followed by one that arms it again.
 
     Args:
-        through: the node whose ``ha-manager`` is asked; empty: HA is left as it is.
+        through: the node on which ``ha-manager`` runs. If it is empty, no steps are added.
     """
     if not through:
         return tuple(steps)
@@ -66,9 +66,9 @@ def disarm_step(through: str, mode: str = "freeze", *, stops: Sequence[str] = ()
     """Return the step that disarms HA.
 
     Args:
-        through: the node whose ``ha-manager`` is asked.
-        mode: what becomes of its guests: ``freeze`` or ``ignore``.
-        stops: the nodes whose services are stopped instead, in their order, where the manager cannot be told.
+        through: the node on which ``ha-manager`` runs.
+        mode: the resource mode, ``freeze`` or ``ignore``.
+        stops: if the CRM does not support ``disarm-ha``, the nodes whose HA services are stopped instead, in order.
     """
     step = Step(
         id="ha/disarm",
@@ -91,11 +91,11 @@ def disarm_step(through: str, mode: str = "freeze", *, stops: Sequence[str] = ()
 
 
 def arm_step(through: str, *, starts: Sequence[str] = ()) -> Step:
-    """Return the step that arms HA: the only one that does, whichever way leads to it.
+    """Return the step that arms HA. Every procedure, undo and cleanup that arms HA uses this step.
 
     Args:
-        through: the node whose ``ha-manager`` is asked.
-        starts: the nodes whose services are started instead, where HA was disarmed by stopping them.
+        through: the node on which ``ha-manager`` runs.
+        starts: if HA was disarmed by stopping its services, the nodes on which they are started instead.
     """
     step = Step(
         id="ha/arm",
@@ -116,55 +116,55 @@ def arm_step(through: str, *, starts: Sequence[str] = ()) -> Step:
 
 
 def may_arm(facts: ClusterFacts) -> Verdict:
-    """May HA be armed? Quorum, one partition, and every node in it or proven down.
+    """Check that HA can be armed safely: there is one quorate partition, and every node is in it or confirmed down.
 
-    HA would start the guests of a node that is only cut off a second time. One that is proven down is no more than
-    missed: those who are there have to see one another on every link.
+    If a node were only isolated, HA would start its guests a second time. Nodes that are confirmed down are ignored;
+    all other nodes must be connected to each other on every link.
     """
-    away = expected.absent(facts)
+    offline = expected.absent(facts)
     members = membership(facts)
     if members.main is None:
         return unmet("the corosync membership could not be read on any node")
     for node in facts.nodes:
-        if node.name in away:
+        if node.name in offline:
             continue
         if not node.responded:
             return unmet(f"{node.name} could not be read: {node.error.message if node.error else 'no response'}")
         status = node.quorum.value
         if status is None:
             return unmet(f"corosync on {node.name} does not respond")
-        if {one.nodeid for one in status.members} != set(members.main.members):
+        if {member.nodeid for member in status.members} != set(members.main.members):
             return unmet(f"{node.name} reports a different corosync membership than the other nodes")
         if not status.quorate:
             return unmet(f"{node.name} is not quorate")
-    if len({node.quorum.value.ring_id for node in facts.nodes if node.name not in away and node.quorum.value}) > 1:
+    if len({node.quorum.value.ring_id for node in facts.nodes if node.name not in offline and node.quorum.value}) > 1:
         return unmet("the nodes report different corosync ring IDs")
-    proven = expected.absent_proven(facts, names=away)
-    if not proven.met:
-        return proven
-    rows = (row for row in link_rows(facts, members) if not {row.source, row.target} & set(away))
+    confirmed_down = expected.absent_proven(facts, names=offline)
+    if not confirmed_down.met:
+        return confirmed_down
+    rows = (row for row in link_rows(facts, members) if not {row.source, row.target} & set(offline))
     return cluster_health.all_connected(rows)
 
 
 def quiet(facts: ClusterFacts) -> Verdict:
-    """Is no guest under HA on its way, being fenced or recovered?"""
+    """Check that no HA resource is migrating, being relocated, waiting for fencing or being recovered."""
     services = ha_view(facts, membership(facts)).services.values()
-    moving = next((one for one in services if one.state in _MOVING), None)
+    moving = next((service for service in services if service.state in _MOVING), None)
     return unmet(f"HA resource {moving.sid} is still in state {moving.state}") if moving else MET
 
 
 def calm(facts: ClusterFacts) -> Verdict:
-    """Is HA quiet, and no node in maintenance? The manager would put the disarming off."""
-    busy = quiet(facts)
-    if not busy.met:
-        return busy
+    """Check that no HA resource is in transition and no node is in maintenance. The CRM would postpone disarming."""
+    verdict = quiet(facts)
+    if not verdict.met:
+        return verdict
     view = ha_view(facts, membership(facts))
-    resting = next((name for name, state in view.node_states.items() if state == "maintenance"), None)
-    return unmet(f"{resting} is in HA maintenance mode") if resting else MET
+    in_maintenance = next((name for name, state in view.node_states.items() if state == "maintenance"), None)
+    return unmet(f"{in_maintenance} is in HA maintenance mode") if in_maintenance else MET
 
 
 def armed_again(facts: ClusterFacts) -> Verdict:
-    """Has the manager taken back that HA is disarmed?"""
+    """Check that the manager status no longer marks HA as disarmed."""
     view = ha_view(facts, membership(facts))
     if view.manager is None:
         return unmet("the CRM status (manager_status) could not be read")
@@ -172,33 +172,38 @@ def armed_again(facts: ClusterFacts) -> Verdict:
 
 
 def agents_back(facts: ClusterFacts) -> Verdict:
-    """Is HA settled, or does at least every node that is there report to its manager, where others are down?"""
-    away = expected.absent(facts)
-    if not away:
+    """Check that HA has settled or, if nodes are offline, that the CRM and all online nodes' LRMs are reporting."""
+    offline = expected.absent(facts)
+    if not offline:
         return cluster_health.ha_settled(facts)
     view = ha_view(facts, membership(facts))
     if view.used and not view.managed:
         return unmet("no CRM master is active")
-    silent = next((one.name for one in view.agents if one.name not in away and not one.fresh), None)
-    return unmet(f"the LRM on {silent} is not updating its status") if view.used and silent else MET
+    unresponsive = next((lrm.name for lrm in view.agents if lrm.name not in offline and not lrm.fresh), None)
+    return unmet(f"the LRM on {unresponsive} is not updating its status") if view.used and unresponsive else MET
 
 
 def guests_watched(facts: ClusterFacts) -> Verdict:
-    """Is no guest frozen any more, and does every node with started ones hold its watchdog, by its own word?
+    """Check that no resource is still frozen, and that no node with started resources reports a released watchdog.
 
-    Those of a node that is down stay frozen until it is back.
+    Resources on an offline node are exempt, because they stay frozen until the node returns.
     """
     view = ha_view(facts, membership(facts))
-    left = left_frozen(facts, view)
-    frozen = next((one for one in view.services.values() if one.state == "freeze" and one.sid not in left), None)
+    stay_frozen = left_frozen(facts, view)
+    frozen = next(
+        (service for service in view.services.values() if service.state == "freeze" and service.sid not in stay_frozen),
+        None,
+    )
     if frozen is not None:
         return unmet(f"HA resource {frozen.sid} is still frozen")
-    busy = {one.node for one in view.services.values() if one.state == "started"}
-    loose = next((name for name in cluster_health.released_nodes(facts) if name in busy), None)
-    return unmet(f"the watchdog on {loose} is not armed yet") if loose else MET
+    active_nodes = {service.node for service in view.services.values() if service.state == "started"}
+    unarmed = next((name for name in cluster_health.released_nodes(facts) if name in active_nodes), None)
+    return unmet(f"the watchdog on {unarmed} is not armed yet") if unarmed else MET
 
 
 def left_frozen(facts: ClusterFacts, view: HaView) -> tuple[str, ...]:
-    """Return the frozen guests of nodes that are away: HA recovers none of them, armed or not."""
-    away = expected.absent(facts)
-    return tuple(one.sid for one in view.services.values() if one.state == "freeze" and one.node in away)
+    """Return the frozen resources on offline nodes. HA does not recover them, whether it is armed or not."""
+    offline = expected.absent(facts)
+    return tuple(
+        service.sid for service in view.services.values() if service.state == "freeze" and service.node in offline
+    )

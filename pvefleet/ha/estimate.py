@@ -1,4 +1,4 @@
-"""What the HA manager would do with the guests of this cluster, as far as its facts foretell that."""
+"""Estimates from a cluster's facts of where the CRM would place guests, and whether those moves would work."""
 
 from __future__ import annotations
 
@@ -24,16 +24,16 @@ from pvefleet.ha.rule_request import sid_of
 
 BASIC, STATIC = "basic", "static"
 _COUNTS_ALL_SINCE = (9, 1, 7)
-"""From this release on the HA manager counts guests that are not under HA as well."""
+"""The first release whose CRM also counts non-HA guests when it compares nodes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Estimate:
-    """What becomes of the guests under HA, by their sids.
+    """The predicted outcome of each HA resource, by resource ID.
 
     Attributes:
-        by: how nodes were compared: ``basic`` or ``static``.
-        wanted: how the HA manager compares them.
+        by: the scheduler that the estimate simulated: ``basic`` or ``static``.
+        wanted: the scheduler that the CRM is configured to use.
     """
 
     outcomes: Mapping[str, Outcome]
@@ -44,35 +44,39 @@ class Estimate:
 def estimate(
     facts: ClusterFacts, view: HaView, *, lost: frozenset[str] = frozenset(), drained: frozenset[str] = frozenset()
 ) -> Estimate:
-    """Return what becomes of every guest under HA once these nodes are lost, and those are to run nothing.
+    """Predict the outcome of every HA resource if the nodes in *lost* fail and the nodes in *drained* are drained.
 
     Args:
-        facts: with HA, GUESTS and GUEST_CONFIGS; with ROOM as well where nodes are compared by more than guests.
-        view: HA as it is, or with other rules.
+        facts: must contain HA, GUESTS and GUEST_CONFIGS, and also ROOM if the scheduler does more than count guests.
+        view: the current HA model, or one with changed rules.
     """
     online = (view.available or frozenset()) - lost - drained
     in_maintenance = frozenset(node for node, state in view.node_states.items() if state == "maintenance")
-    wanted = view.files.options.scheduling if view.files else BASIC
-    machines = _machines(facts, online) if wanted == STATIC else None
+    scheduler = view.files.options.scheduling if view.files else BASIC
+    node_sizes = _machines(facts, online) if scheduler == STATIC else None
     guests = {sid_of(guest): guest for guest in guest_inventory(facts).guests}
-    load = Load(online, machines, {sid: size_of(guest) for sid, guest in guests.items()} if machines else None)
+    load = Load(online, node_sizes, {sid: size_of(guest) for sid, guest in guests.items()} if node_sizes else None)
     if _counts_all(facts, view):
         for sid, guest in guests.items():
             if guest.state is GuestState.RUNNING and sid not in view.services:
                 load.put(sid, guest.node)
     outcomes = forecast(view, bonds(view), load, drained=(drained | in_maintenance) - lost)
-    return Estimate(outcomes, STATIC if machines else BASIC, wanted)
+    return Estimate(outcomes, STATIC if node_sizes else BASIC, scheduler)
 
 
 def _machines(facts: ClusterFacts, online: frozenset[str]) -> Mapping[str, Size] | None:
-    """Return what every one of these nodes has; None where one was not seen, as the manager compares all or none."""
-    seen = {node.name: node.room.machinery.value for node in facts.responding_nodes if node.room}
-    found = {name: Size(one.cpus, one.memory) for name, one in seen.items() if one and name in online}
-    return found if found.keys() == online else None
+    """Return the size of each of these nodes, or None if one is unknown. The CRM compares all nodes or none by size."""
+    hardware = {node.name: node.room.machinery.value for node in facts.responding_nodes if node.room}
+    sizes = {
+        name: Size(node_hardware.cpus, node_hardware.memory)
+        for name, node_hardware in hardware.items()
+        if node_hardware and name in online
+    }
+    return sizes if sizes.keys() == online else None
 
 
 def size_of(guest: Guest) -> Size:
-    """Return what a guest may take at most, by its configuration."""
+    """Return the maximum CPUs and memory that the guest's configuration allows."""
     conf = guest.conf
     if conf is None:
         return Size(1, 512 * MIB)
@@ -96,7 +100,7 @@ def _counts_all(facts: ClusterFacts, view: HaView) -> bool:
 
 
 def fit_of(facts: ClusterFacts, guest: Guest, outcome: Outcome) -> Fit:
-    """Check that the guest reaches and runs on the node that HA chooses for it. HA itself does not check that."""
+    """Check that the guest can move to and run on the node that HA chooses. HA itself does not check that."""
     if outcome.fate is Fate.RECOVERED:
         return can_recover(facts, guest, outcome.target, starts=outcome.runs)
     if outcome.fate is Fate.MOVES and outcome.target != guest.node:
@@ -105,21 +109,21 @@ def fit_of(facts: ClusterFacts, guest: Guest, outcome: Outcome) -> Fit:
 
 
 def obstructed(guest: Guest, outcome: Outcome, fit: Fit) -> Outcome:
-    """Return what becomes of a guest whose move or recovery fails. Only a VM keeps running on its old node."""
+    """Return the outcome for a guest whose move or recovery fails. Only a VM keeps running on its old node."""
     if outcome.fate is Fate.RECOVERED:
         return Outcome(Fate.STUCK, outcome.source, "", runs=False, why=fit.why)
     keeps_running = guest.type == "qemu" and outcome.runs
-    why = fit.why if guest.type == "qemu" else f"{fit.why}; HA shuts the container down before each attempt"
-    return replace(outcome, fate=Fate.STUCK, target=outcome.source, runs=keeps_running, why=why)
+    reason = fit.why if guest.type == "qemu" else f"{fit.why}; HA shuts the container down before each attempt"
+    return replace(outcome, fate=Fate.STUCK, target=outcome.source, runs=keeps_running, why=reason)
 
 
 def moves(facts: ClusterFacts, before: HaView, after: HaView) -> tuple[GuestMove, ...]:
-    """Return the guests that HA would move, or could not move, once its rules are others."""
-    found = []
+    """Return the guests that HA would move, or fail to move, if its rules changed from *before* to *after*."""
+    guest_moves = []
     for guest, planned, estimated in _changes(facts, before, after):
         fit = fit_of(facts, guest, planned)
         outcome = obstructed(guest, planned, fit) if fit.obstacles else planned
-        found.append(
+        guest_moves.append(
             GuestMove(
                 guest=guest.vmid,
                 name=guest.name or "",
@@ -132,11 +136,11 @@ def moves(facts: ClusterFacts, before: HaView, after: HaView) -> tuple[GuestMove
                 rejected=(),
             )
         )
-    return tuple(sorted(found, key=lambda one: one.guest))
+    return tuple(sorted(guest_moves, key=lambda move: move.guest))
 
 
 def move_findings(facts: ClusterFacts, before: HaView, after: HaView) -> Iterator[Finding]:
-    """Yield the moves after a change of rules or groups that would fail, or that could not be checked."""
+    """Yield findings for the moves after a change of rules or groups that would fail or could not be checked."""
     doubts = {}
     for guest, outcome, _ in _changes(facts, before, after):
         fit = fit_of(facts, guest, outcome)
@@ -152,11 +156,11 @@ def _changes(facts: ClusterFacts, before: HaView, after: HaView) -> Iterator[tup
     """Yield the guests that HA would move, or find no node for, because of the change."""
     if not before.managed or before.available is None or (before.manager and before.manager.disarm):
         return
-    now, then = estimate(facts, before), estimate(facts, after)
+    current, changed = estimate(facts, before), estimate(facts, after)
     guests = {sid_of(guest): guest for guest in guest_inventory(facts).guests}
-    for sid, outcome in then.outcomes.items():
-        if sid in guests and outcome != now.outcomes.get(sid) and outcome.fate in (Fate.MOVES, Fate.STUCK):
-            yield guests[sid], outcome, then
+    for sid, outcome in changed.outcomes.items():
+        if sid in guests and outcome != current.outcomes.get(sid) and outcome.fate in (Fate.MOVES, Fate.STUCK):
+            yield guests[sid], outcome, changed
 
 
 def _how(guest: Guest, estimated: Estimate) -> str:

@@ -1,4 +1,4 @@
-"""What a plan has to say when HA shuts a guest down. HA passes its own timeout, so ``down=`` does not apply."""
+"""The plan's warning about a shutdown by HA. HA passes its own timeout, so ``down=`` does not apply."""
 
 from __future__ import annotations
 
@@ -13,6 +13,6 @@ _WARNINGS = {
 
 
 def shutdown_warning(sids: Iterable[str]) -> str:
-    """Return what happens to these HA resources if they do not shut down in time."""
+    """Describe what happens to these HA resources if they do not shut down in time."""
     types = {sid.partition(":")[0] for sid in sids}
     return "; ".join(warning for kind, warning in _WARNINGS.items() if kind in types)

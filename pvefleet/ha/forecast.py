@@ -1,6 +1,6 @@
-"""Where the HA manager would have its guests once nodes are gone, or rules are others: its rounds, played through.
+"""A simulation of the CRM's cycles that predicts where HA resources end up after nodes fail or rules change.
 
-It starts from a manager at rest: migrations that run have arrived. Nothing fails to start, and nobody gives orders.
+It assumes that running migrations have completed, that every start succeeds, and that no CRM commands are issued.
 """
 
 from __future__ import annotations
@@ -18,28 +18,28 @@ _ALIVE = frozenset({"online", "maintenance"})
 
 
 class Fate(StrEnum):
-    """What becomes of a guest."""
+    """The kind of outcome that is predicted for a guest."""
 
     STAYS = "stays"
     MOVES = "moves"
-    """It is migrated, or shut down here and started there if it is a container."""
+    """A VM is migrated; a container is shut down and started on the target node."""
     RECOVERED = "recovered"
-    """Its node is fenced, and it is started on another one."""
+    """The guest's node is fenced, and the guest is started on another node."""
     STUCK = "stuck"
-    """It would have to go, and no node may take it."""
+    """The guest would have to move, but no node is eligible."""
     LEFT = "left"
-    """HA does nothing for it."""
+    """HA takes no action for the guest."""
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What becomes of one guest under HA.
+    """The predicted outcome for one HA resource.
 
     Attributes:
-        source: where it is.
-        target: where it is in the end; empty where it is nowhere.
-        runs: does it run then?
-        why: what keeps it from where it should be.
+        source: the current node.
+        target: the final node; empty if the guest ends up on no online node.
+        runs: whether the guest is running in the end.
+        why: the reason why the guest cannot reach the node where it should run.
     """
 
     fate: Fate
@@ -51,7 +51,7 @@ class Outcome:
 
 @dataclass(slots=True)
 class _Service:
-    """A guest in the mind of the manager, in the manager's words for states."""
+    """The simulated CRM's record of a resource. The states have the CRM's own names."""
 
     sid: str
     source: str
@@ -66,28 +66,28 @@ class _Service:
 
 
 def forecast(view: HaView, bonds: Bonds, load: Load, *, drained: frozenset[str] = frozenset()) -> Mapping[str, Outcome]:
-    """Return what becomes of every guest that the manager looks after, by its sid.
+    """Return the predicted outcome of every resource that the CRM manages, by resource ID.
 
     Args:
-        load: it knows the nodes that are online by then, and the guests there that are not under HA.
-        drained: nodes that live, and are to run nothing.
+        load: the nodes that are online in the scenario, with their non-HA guests already placed.
+        drained: the nodes that stay online but must not run any guest.
     """
     alive = load.online | drained
-    services = {one.sid: one for one in _services(view, bonds, alive)}
+    services = {service.sid: service for service in _services(view, bonds, alive)}
     _keep_stopped_in_maintenance(view, tuple(services.values()))
-    for one in services.values():
-        _count(one, load)
+    for service in services.values():
+        _count(service, load)
     order = [services[sid] for sid in sorted(services)]
     _come_to_rest(order, bonds, load, drained)
-    # A node is fenced after a minute: what goes on elsewhere is over by then.
-    for one in order:
-        one.state = "recovery" if one.state == "fence" else one.state
+    # Fencing takes a minute, by which time the moves on other nodes have finished.
+    for service in order:
+        service.state = "recovery" if service.state == "fence" else service.state
     _come_to_rest(order, bonds, load, drained)
-    return {one.sid: _outcome(one, bonds, load, drained) for one in order}
+    return {service.sid: _outcome(service, bonds, load, drained) for service in order}
 
 
 def _keep_stopped_in_maintenance(view: HaView, services: Sequence[_Service]) -> None:
-    """Leave stopped guests on a node that goes off during maintenance, unless another guest has the node fenced."""
+    """Leave stopped guests on a node that goes down in maintenance, unless another guest causes it to be fenced."""
 
     def is_stopped(service: _Service) -> bool:
         known = view.services.get(service.sid)
@@ -102,9 +102,9 @@ def _keep_stopped_in_maintenance(view: HaView, services: Sequence[_Service]) -> 
 
 def _come_to_rest(order: Sequence[_Service], bonds: Bonds, load: Load, drained: frozenset[str]) -> None:
     for _ in range(_MOST_ROUNDS):
-        while any([_next(one, bonds, load, drained) for one in order]):  # noqa: C419 - each takes its turn
+        while any([_next(service, bonds, load, drained) for service in order]):  # noqa: C419 - must not short-circuit
             pass
-        if not any([_arrived(one, load) for one in order]):  # noqa: C419
+        if not any([_arrived(service, load) for service in order]):  # noqa: C419
             return
 
 
@@ -113,8 +113,8 @@ def _services(view: HaView, bonds: Bonds, alive: frozenset[str]) -> Iterator[_Se
         known = view.services.get(sid)
         owner = view.owner(resource.vmid)
         node = known.node if known else owner[0] if owner else None
-        gone = view.guests is not None and owner is None
-        if resource.state == "ignored" or node is None or gone:
+        deleted = view.guests is not None and owner is None
+        if resource.state == "ignored" or node is None or deleted:
             continue
         state = known.state if known else "request_start"
         if (
@@ -152,16 +152,16 @@ def _count(one: _Service, load: Load) -> None:
 
 
 def _next(one: _Service, bonds: Bonds, load: Load, drained: frozenset[str]) -> bool:
-    """Take the manager's next decision about a guest; return whether that is a change."""
+    """Simulate the CRM's next decision about a resource. Return whether its state changed."""
     if one.state not in ("started", "recovery"):
         return False
-    anywhere = one.state == "recovery"
+    recovering = one.state == "recovery"
     home = one.node if one.node in drained else one.home
-    target = choose(Wish(one.sid, one.node, home, one.failback, anywhere), bonds, load)
+    target = choose(Wish(one.sid, one.node, home, one.failback, recovering), bonds, load)
     one.stuck = target is None
-    if target is None or (target == one.node and not anywhere):
+    if target is None or (target == one.node and not recovering):
         return False
-    if anywhere:
+    if recovering:
         one.node, one.recovered = target, True
         one.state = "started" if one.starts else "request_stop"
     else:
@@ -172,7 +172,7 @@ def _next(one: _Service, bonds: Bonds, load: Load, drained: frozenset[str]) -> b
 
 
 def _arrived(one: _Service, load: Load) -> bool:
-    """Let a guest's node have done what it was told; return whether there was anything to do."""
+    """Simulate the LRM completing a pending migration or stop. Return whether one was pending."""
     if one.state == "migrate":
         one.node, one.target, one.state = one.target or one.node, None, "started"
     elif one.state == "request_stop":
@@ -184,10 +184,10 @@ def _arrived(one: _Service, load: Load) -> bool:
 
 
 def _outcome(one: _Service, bonds: Bonds, load: Load, drained: frozenset[str]) -> Outcome:
-    there = one.node if one.node in load.online | drained else ""
+    final_node = one.node if one.node in load.online | drained else ""
     if one.stuck:
-        return Outcome(Fate.STUCK, one.source, there, one.state == "started", obstacles(one.sid, bonds, load))
+        return Outcome(Fate.STUCK, one.source, final_node, one.state == "started", obstacles(one.sid, bonds, load))
     if one.node not in load.online:
-        return Outcome(Fate.LEFT, one.source, there, runs=False)
+        return Outcome(Fate.LEFT, one.source, final_node, runs=False)
     fate = Fate.RECOVERED if one.recovered else Fate.STAYS if one.node == one.source else Fate.MOVES
     return Outcome(fate, one.source, one.node, one.state == "started")

@@ -1,4 +1,4 @@
-"""What the journals of HA's manager and agents say of one guest's troubles, with the tasks that they began."""
+"""Error messages about one guest, and about its tasks, from the journals of the CRM and the LRMs."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ SECONDS = 6.0
 _MOST = 8
 _LINE = re.compile(r"(?P<at>\d+\.\d+) \S+ [^:]+: (?P<message>.*)")
 _WRONG = re.compile(r"error|fail|unable|wrong|no recovery node|end task (?!.*: OK$)", re.IGNORECASE)
-"""What a message has that tells of trouble: a task that has not ended well says why behind its name."""
+"""Matches messages that report a problem. The "end task" line of a failed task ends with the error instead of OK."""
 
 
 def argv(sid: str) -> tuple[str, ...]:
-    """Return the command that prints the newest messages about a guest; the manager may have been on any node."""
+    """Return the command that prints the newest HA messages about a guest. Any node may have been the master."""
     pattern = rf"\b{sid}\b|:{sid.partition(':')[2]}:"
     units = ("-u", "pve-ha-crm", "-u", "pve-ha-lrm")
     return (
@@ -34,9 +34,9 @@ def argv(sid: str) -> tuple[str, ...]:
 
 
 def troubles(said: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the last messages that tell of trouble, the oldest first, of what each node's journal *said*."""
-    found = sorted(set(_told(said)))
-    return tuple(f"{_when(at)} {node} {message}" for at, node, message in found[-_MOST:])
+    """Return the most recent error messages, oldest first. *said* maps each node to its journal output."""
+    entries = sorted(set(_told(said)))
+    return tuple(f"{_when(at)} {node} {message}" for at, node, message in entries[-_MOST:])
 
 
 def _told(said: Mapping[str, str]) -> Iterable[tuple[float, str, str]]:

@@ -1,6 +1,6 @@
-"""Steps that change what HA does with guests. Each is done when the HA manager says so, not when a command succeeds.
+"""Steps that change the settings of HA resources. A step ends when the CRM confirms it, not when a command succeeds.
 
-``ha-manager`` writes a file. The manager reads it in its next round, of 10 s; an agent acts on it in one of its own.
+``ha-manager`` only writes a file. The CRM reads it in its next 10 s cycle, and an LRM acts on it in a cycle of its own.
 """
 
 from __future__ import annotations
@@ -21,15 +21,15 @@ from pvefleet.facts.section import Section
 STARTED, STOPPED, DISABLED, IGNORED = "started", "stopped", "disabled", "ignored"
 READS = frozenset({Section.HA})
 OPTIONS = ("max_restart", "max_relocate", "failback", "group", "comment")
-"""What can be set for a guest beside its state. Versions to come have more; those are kept as they stand."""
+"""The options of a resource besides its state. Options that later versions add are preserved unchanged."""
 DEFAULTS = {"max_restart": "1", "max_relocate": "1", "failback": "1"}
 _SECONDS = 30.0
-"""For each ``ha-manager``: it waits for its lock for 10 s."""
+"""The timeout of each ``ha-manager`` call, which may wait 10 s for its lock."""
 _WITHIN = 120.0
 _UNTIL_STOPPED = 420.0
 """Seconds. HA gives each guest 60 s to shut down, and an LRM handles four guests at a time by default."""
 
-# Releases before 5.0.7 know no --purge, and leave the rules alone by themselves.
+# Releases before 5.0.7 have no --purge option and never change the rules.
 _REMOVE = """\
 failed=0
 for sid; do
@@ -47,7 +47,7 @@ exit "$failed"
 
 @dataclass(frozen=True, slots=True)
 class HaSettings:
-    """What is set for a guest: its state, and the options that are not as usual."""
+    """The settings of an HA resource: its requested state, and the options that differ from the defaults."""
 
     state: str
     options: tuple[tuple[str, str], ...] = ()
@@ -55,12 +55,12 @@ class HaSettings:
 
 @dataclass(frozen=True, slots=True)
 class HaGuest:
-    """A guest whose HA settings change.
+    """A change of one guest's HA settings.
 
     Attributes:
-        shown: what an operator knows it by: ``vm:100 web``.
-        before: None where it is not under HA.
-        after: None where it is taken out.
+        shown: the label for the operator, such as ``vm:100 web``.
+        before: the current settings; None if the guest is not an HA resource.
+        after: the new settings; None if the guest is removed from HA.
     """
 
     sid: str
@@ -70,7 +70,7 @@ class HaGuest:
 
 
 def settings_of(resource: HaResource) -> HaSettings:
-    """Return what is set for a guest that is under HA."""
+    """Return the requested state and the non-default options of an HA resource."""
     options = dict(resource.extra)
     for name in OPTIONS:
         value = getattr(resource, name)
@@ -82,20 +82,20 @@ def settings_of(resource: HaResource) -> HaSettings:
 
 
 def has_settings(facts: ClusterFacts, *, sid: str, wanted: HaSettings | None) -> Verdict:
-    """Is that what HA is to do with the guest? None: HA is not to know it."""
+    """Check that the resource has the *wanted* settings or, if *wanted* is None, that it is not an HA resource."""
     resources = ha_view(facts, membership(facts)).resources
     if resources is None:
         return unmet("the HA resource configuration could not be read")
-    found = settings_of(resources[sid]) if sid in resources else None
-    if found == wanted:
+    current = settings_of(resources[sid]) if sid in resources else None
+    if current == wanted:
         return MET
-    if found is None or wanted is None:
-        return unmet(f"{sid} is {'still' if found else 'not'} an HA resource")
-    return unmet(f"HA resource {sid} is currently set to {_said(found)}")
+    if current is None or wanted is None:
+        return unmet(f"{sid} is {'still' if current else 'not'} an HA resource")
+    return unmet(f"HA resource {sid} is currently set to {_said(current)}")
 
 
 def obeyed(facts: ClusterFacts, *, sid: str, state: str) -> Verdict:
-    """Does the HA manager do with the guest what it is to do? An empty *state*: it has forgotten the guest."""
+    """Check that the CRM has brought the resource to *state*. An empty *state* means that it no longer manages it."""
     view = ha_view(facts, membership(facts))
     service = view.services.get(sid)
     if state in ("", IGNORED):
@@ -111,70 +111,72 @@ def obeyed(facts: ClusterFacts, *, sid: str, state: str) -> Verdict:
 
 
 def takes_orders(facts: ClusterFacts) -> Verdict:
-    """Does HA do what it is told? While it is disarmed, commands succeed and are lost, or wait until it is armed."""
+    """Check that HA is not disarmed. While it is, commands succeed but are lost or wait until HA is armed."""
     view = ha_view(facts, membership(facts))
     return unmet(f"HA is {view.manager.disarm.state}") if view.manager and view.manager.disarm else MET
 
 
 def writer(facts: ClusterFacts, view: HaView) -> str:
-    """Return the node whose ``ha-manager`` is asked, or an empty text.
+    """Return the node on which to run ``ha-manager``, or an empty string if no node can write to /etc/pve.
 
-    It is one with the newest release: an older one drops what it does not know from the files that it writes.
+    The node has the newest release, because an older one drops unknown options from the files that it writes.
     """
-    able = {
+    releases = {
         node.name: release(node)
         for node in facts.responding_nodes
         if cluster_health.pmxcfs_writable(facts, node=node.name).met
     }
-    newest = [name for name, release in able.items() if release == max(able.values())]
+    newest = [name for name, release in releases.items() if release == max(releases.values())]
     master = view.manager.master_node if view.manager else None
     return master if master in newest else next(iter(newest), "")
 
 
 def release(node: NodeFacts) -> tuple[int, ...]:
-    """Return a node's release of Proxmox VE as numbers; none where it was not seen."""
+    """Return the node's Proxmox VE version as a tuple of numbers; empty if it was not read."""
     version = node.version.value.version if node.version.value else ""
     return tuple(int(part) for part in version.split(".") if part.isdigit())
 
 
 def change(guests: Sequence[HaGuest], *, through: str, id: str, title: str) -> Step:
-    """Return the step that changes the settings of *guests*, and can be taken back."""
-    back = [HaGuest(one.sid, one.shown, one.after, one.before) for one in guests]
-    undo = _change(back, through, f"{id}/back", "restore the previous HA resource settings")
+    """Return the step that changes the HA settings of *guests*, with its undo."""
+    reverted = [HaGuest(guest.sid, guest.shown, guest.after, guest.before) for guest in guests]
+    undo = _change(reverted, through, f"{id}/back", "restore the previous HA resource settings")
     return _change(guests, through, id, title, undo=undo)
 
 
 def _change(guests: Sequence[HaGuest], through: str, id: str, title: str, undo: Step | None = None) -> Step:
-    stops = any(one.after and one.after.state in (STOPPED, DISABLED) for one in guests)
+    stops = any(guest.after and guest.after.state in (STOPPED, DISABLED) for guest in guests)
     return Step(
         id=id,
         title=title,
         reads=READS,
         gate=(partial(cluster_health.pmxcfs_writable, node=through), takes_orders),
         act=tuple(_commands(guests, through)),
-        done=tuple(partial(has_settings, sid=one.sid, wanted=one.after) for one in guests),
-        settled=tuple(partial(obeyed, sid=one.sid, state=one.after.state if one.after else "") for one in guests),
+        done=tuple(partial(has_settings, sid=guest.sid, wanted=guest.after) for guest in guests),
+        settled=tuple(
+            partial(obeyed, sid=guest.sid, state=guest.after.state if guest.after else "") for guest in guests
+        ),
         timeout=_UNTIL_STOPPED if stops else _WITHIN,
         undo=undo,
     )
 
 
 def _commands(guests: Iterable[HaGuest], through: str) -> Iterable[Command]:
-    removed = [one.sid for one in guests if one.after is None]
+    removed = [guest.sid for guest in guests if guest.after is None]
     if removed:
         note = "; ".join(f"ha-manager remove {sid} --purge 0" for sid in removed)
         argv = ("/bin/sh", "-c", _REMOVE, "pvefleet-remove", *removed)
         yield Command(through, argv, _SECONDS * len(removed), note=note)
-    for one in guests:
-        if one.after is None:
+    for guest in guests:
+        if guest.after is None:
             continue
-        verb = "set" if one.before else "add"
-        before = dict(one.before.options) if one.before else {}
-        after = dict(one.after.options)
-        gone = [name for name in before if name not in after]
+        verb = "set" if guest.before else "add"
+        before = dict(guest.before.options) if guest.before else {}
+        after = dict(guest.after.options)
+        deleted = [name for name in before if name not in after]
         changed = [f"--{name}={value}" for name, value in after.items() if before.get(name) != value]
-        argv = ("ha-manager", verb, one.sid, "--state", one.after.state, *changed)
-        yield Command(through, (*argv, "--delete", ",".join(gone)) if gone else argv, _SECONDS)
+        argv = ("ha-manager", verb, guest.sid, "--state", guest.after.state, *changed)
+        yield Command(through, (*argv, "--delete", ",".join(deleted)) if deleted else argv, _SECONDS)
 
 
 def _said(settings: HaSettings) -> str:
@@ -182,7 +184,7 @@ def _said(settings: HaSettings) -> str:
 
 
 def rules_with(view: HaView, sids: Iterable[str]) -> Mapping[str, tuple[str, ...]]:
-    """Return the rules that name any of these guests, each with those guests."""
+    """Map each rule that lists any of *sids* to those of them that it lists."""
     wanted = frozenset(sids)
-    named = {rule.id: tuple(one for one in rule.resources if one in wanted) for rule in view.rules or ()}
+    named = {rule.id: tuple(sid for sid in rule.resources if sid in wanted) for rule in view.rules or ()}
     return {name: members for name, members in named.items() if members}

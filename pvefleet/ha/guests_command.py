@@ -1,4 +1,4 @@
-"""What ``ha.add`` and ``ha.set`` are told, as procedures."""
+"""Validate the options of ``ha.add`` and ``ha.set`` and build their procedures."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ _MOST_TRIES = 10
 
 
 def add(guests: str, *, state: str, **options: str | None) -> AddGuests:
-    """Return the procedure that puts guests under HA."""
+    """Return the procedure that adds guests to HA."""
     return AddGuests(guests, _state(state), _options(options))
 
 
 def change(guests: str, *, state: str, **options: str | None) -> SetGuests:
-    """Return the procedure that changes what HA does with guests."""
+    """Return the procedure that changes the settings of HA resources."""
     chosen = _options(options)
     if not state and not chosen:
         hint = "pass --state, --failback, --max-restart, --max-relocate or --comment"
@@ -33,7 +33,7 @@ def _state(state: str) -> str:
 
 
 def _options(options: dict[str, str | None]) -> tuple[tuple[str, str], ...]:
-    """Return the options that were given, as ``ha-manager`` takes them."""
+    """Validate the options that were given, and convert them to the form that ``ha-manager`` expects."""
     given = {name: value for name, value in options.items() if value is not None}
     if "failback" in given:
         if given["failback"] not in _YES_OR_NO:

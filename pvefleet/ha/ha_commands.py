@@ -1,8 +1,8 @@
-"""Commands by which HA lets go of guests, and looks after them again. One that it keeps, keeps none of the others.
+"""Commands that release guests from HA temporarily and restore them. A failure for one guest does not stop the rest.
 
-HA takes no order for a guest that it has given up (``error``) but to disable it. Its manager clears the error then,
-within seconds, and the guest can be ignored. Where no manager does that, the guest is taken out of HA, and put back
-with all that was set for it; the rules that name it stay.
+For a resource in state ``error``, HA accepts only the requested state ``disabled``. The CRM then clears the error
+within seconds, and the resource can be set to ``ignored``. If no CRM is active to do that, the resource is removed from
+HA and later added again with all of its settings. The rules that list it are left unchanged.
 """
 
 from __future__ import annotations
@@ -28,20 +28,20 @@ DISABLED = "disabled"
 _ERROR = "error"
 _READS = frozenset({Section.HA})
 _WITHIN = 120.0
-"""Seconds. The manager works in rounds of 10 s, which no setting changes."""
+"""Seconds. The CRM works in fixed cycles of 10 s."""
 _SECONDS = 30.0
-"""For each ``ha-manager``: it waits for its lock for 10 s."""
+"""The timeout of each ``ha-manager`` call, which may wait 10 s for its lock."""
 _TRIES = 45
-"""A second each, for all together: the manager works in rounds of 10 s."""
+"""The number of retries, one second apart, that all resources share. The CRM works in cycles of 10 s."""
 
 
 @dataclass(frozen=True, slots=True)
 class GivenUp:
-    """A guest that HA has given up: it is in error there, whether it runs or not.
+    """An HA resource in state ``error``. The guest may or may not be running.
 
     Attributes:
-        options: what is set for it beside its state, as ``ha-manager add`` takes it.
-        managed: does a manager live that would clear the error?
+        options: the resource's options besides its state, in the form that ``ha-manager add`` expects.
+        managed: whether a CRM is active that would clear the error.
     """
 
     sid: str
@@ -50,7 +50,7 @@ class GivenUp:
 
 
 def given_up(facts: ClusterFacts, *, sids: Iterable[str]) -> tuple[GivenUp, ...]:
-    """Return those of the guests that HA has given up."""
+    """Return those resources in *sids* that are in state ``error``."""
     view = ha_view(facts, membership(facts))
     resources = view.resources or {}
     managed = view.managed and not (view.manager and view.manager.disarm)
@@ -68,9 +68,9 @@ def _options_set(resource: HaResource) -> tuple[tuple[str, str], ...]:
 
 
 def wanted(facts: ClusterFacts, *, sid: str) -> str:
-    """Return what HA is to do with a guest: ``started``, ``stopped`` …; empty where it is none of its guests.
+    """Return the requested state of a guest, such as ``started``; empty if the guest is not an HA resource.
 
-    Raises ValueError where nobody could say which guests HA has.
+    Raise ValueError if the HA resource configuration could not be read.
     """
     resources = ha_view(facts, membership(facts)).resources
     if resources is None:
@@ -79,38 +79,38 @@ def wanted(facts: ClusterFacts, *, sid: str) -> str:
 
 
 def has_state(facts: ClusterFacts, *, sid: str, state: str, or_state: str = "") -> Verdict:
-    """Is that what HA is to do with the guest, or else the other?"""
+    """Check that the requested state of the resource is *state* or, if given, *or_state*."""
     return _has_one_of(facts, sid, (state, or_state or state))
 
 
 def left(facts: ClusterFacts, *, sid: str) -> Verdict:
-    """Does HA leave the guest alone, or is it none of its guests any more?"""
+    """Check that the guest is set to ``ignored`` or is no longer an HA resource."""
     return _has_one_of(facts, sid, ("", IGNORED))
 
 
 def _has_one_of(facts: ClusterFacts, sid: str, states: Collection[str]) -> Verdict:
     try:
-        now = wanted(facts, sid=sid)
+        current = wanted(facts, sid=sid)
     except ValueError as error:
         return unmet(str(error))
-    if now in states:
+    if current in states:
         return MET
-    return unmet(f"the requested HA state of {sid} is {now}" if now else f"{sid} is not an HA resource")
+    return unmet(f"the requested HA state of {sid} is {current}" if current else f"{sid} is not an HA resource")
 
 
 def let_go(facts: ClusterFacts, *, sid: str) -> Verdict:
-    """Has the HA manager noticed that it is to ignore the guest? Until then its agent may start it."""
+    """Check that the CRM no longer manages the resource. Until then, the LRM may still start the guest."""
     view = ha_view(facts, membership(facts))
     if view.manager is None and view.used:
         return unmet("the CRM status (manager_status) could not be read")
     service = view.services.get(sid)
     if service and service.state == _ERROR and view.resources is not None and sid not in view.resources:
-        # Nobody lives who would forget it, and nothing is done with what is in error.
+        # No CRM is active that would drop the entry, and HA never acts on a resource in state error.
         return MET
     return MET if service is None else unmet(f"the CRM still manages {sid} (state {service.state})")
 
 
-# Releases before 5.0.7 know no --purge, and leave the rules alone by themselves.
+# Releases before 5.0.7 have no --purge option and never change the rules.
 _IGNORE = f"""\
 set -u
 {attempts.NOTE}
@@ -138,7 +138,7 @@ while [ $# -ge 2 ]; do
     if [ "$how" = remove ]; then remove "$sid"; continue; fi
     said=$(ha-manager set "$sid" --state disabled 2>&1) || {{ fail "$sid" "$said"; continue; }} ;;
   esac
-  # Also where another had its lock.
+  # Also retry if another process held the lock.
   waiting="$waiting $sid"
 done
 for sid in $waiting; do
@@ -159,23 +159,26 @@ ha-manager set "$sid" --state "$state" || ha-manager add "$sid" --state "$state"
 
 
 def ignore(through: str, sids: Sequence[str], given_up: Sequence[GivenUp] = (), *, key: str = "") -> Command:
-    """Return the command that has HA ignore guests.
+    """Return the command that sets the resources in *sids* to ``ignored``.
 
     Args:
-        through: the node whose ``ha-manager`` is asked.
-        given_up: those of them that were in error when the plan was made. No other is ever taken out of HA: nobody
-            could put it back.
-        key: of a failover, which notes with it that a guest stays which HA does not let go. Empty: no notes.
+        through: the node on which ``ha-manager`` runs.
+        given_up: the resources that were in state ``error`` when the plan was made. No other resource is ever removed
+            from HA, because its settings would not be known for adding it again.
+        key: the key of a failover, under which the script records each guest that HA does not release and that must
+            therefore stay. If it is empty, nothing is recorded.
     """
-    known = {one.sid: one for one in given_up}
-    words: list[str] = []
-    shown = []
+    in_error = {resource.sid: resource for resource in given_up}
+    arguments: list[str] = []
+    notes = []
     for sid in sids:
-        found = known.get(sid)
-        words += ["set" if found is None or found.managed else "remove", sid]
-        shown.append(_shown(sid, found))
+        errored = in_error.get(sid)
+        arguments += ["set" if errored is None or errored.managed else "remove", sid]
+        notes.append(_shown(sid, errored))
     seconds = 3 * _SECONDS + 2 * _TRIES + _SECONDS * len(sids)
-    return Command(through, ("/bin/sh", "-c", _IGNORE, "pvefleet-ignore", key, *words), seconds, note="; ".join(shown))
+    return Command(
+        through, ("/bin/sh", "-c", _IGNORE, "pvefleet-ignore", key, *arguments), seconds, note="; ".join(notes)
+    )
 
 
 def _shown(sid: str, given_up: GivenUp | None) -> str:
@@ -187,15 +190,15 @@ def _shown(sid: str, given_up: GivenUp | None) -> str:
 
 
 def look_after(through: str, states: Mapping[str, str], given_up: Sequence[GivenUp] = ()) -> tuple[Command, ...]:
-    """Return the commands that have HA look after guests again; those *given_up* may have been taken out of it."""
-    known = {one.sid: one for one in given_up}
+    """Return the commands that restore the requested *states*. Resources in *given_up* are added again if needed."""
+    in_error = {resource.sid: resource for resource in given_up}
     commands = []
     for sid, state in states.items():
         argv: tuple[str, ...] = ("ha-manager", "set", sid, "--state", state)
         note = ""
-        if sid in known:
+        if sid in in_error:
             note = " ".join(argv)
-            argv = ("/bin/sh", "-c", _LOOK_AFTER, "pvefleet-look-after", sid, state, *_options(known[sid]))
+            argv = ("/bin/sh", "-c", _LOOK_AFTER, "pvefleet-look-after", sid, state, *_options(in_error[sid]))
         commands.append(Command(through, argv, 2 * _SECONDS, note=note))
     return tuple(commands)
 
@@ -205,49 +208,49 @@ def _options(given_up: GivenUp) -> list[str]:
 
 
 def afterwards(states: Mapping[str, str], given_up: Sequence[GivenUp]) -> Iterator[str]:
-    """Yield how guests come back under HA that were taken out of it, once it works again."""
-    for one in given_up:
-        if not one.managed:
-            line = shlex.join(["ha-manager", "add", one.sid, "--state", states[one.sid], *_options(one)])
-            yield f"{one.sid} was in error state and was removed from HA. Add it again: {line}"
+    """Yield instructions for adding the removed resources to HA again once HA works."""
+    for resource in given_up:
+        if not resource.managed:
+            line = shlex.join(["ha-manager", "add", resource.sid, "--state", states[resource.sid], *_options(resource)])
+            yield f"{resource.sid} was in error state and was removed from HA. Add it again: {line}"
 
 
 def told(given_up: Sequence[GivenUp]) -> str:
-    """Return what a title has to add of guests that HA has given up."""
+    """Return the suffix for a step title that explains how resources in state ``error`` are handled."""
     if not given_up:
         return ""
-    what = "disabled first, which stops the guest" if given_up[0].managed else "temporarily removed from HA"
-    return f" ({', '.join(one.sid for one in given_up)} in error state: {what})"
+    handling = "disabled first, which stops the guest" if given_up[0].managed else "temporarily removed from HA"
+    return f" ({', '.join(resource.sid for resource in given_up)} in error state: {handling})"
 
 
 def around(
     steps: Iterable[Step], *, sid: str, state: str, through: str, given_up: Sequence[GivenUp] = ()
 ) -> tuple[Step, ...]:
-    """Return *steps* with the guest ignored before the first and looked after again behind the last.
+    """Return *steps* preceded by a step that sets the resource to ``ignored`` and followed by one that restores it.
 
     Args:
-        state: what HA wanted of it; empty or ``ignored`` where HA has nothing to do with it: then nothing is added.
-        through: the node whose ``ha-manager`` is asked.
-        given_up: the guest, where HA has it in error.
+        state: the original requested state. If it is empty or ``ignored``, no steps are added.
+        through: the node on which ``ha-manager`` runs.
+        given_up: contains the resource if it is in state ``error``.
     """
     if state in ("", IGNORED):
         return tuple(steps)
     writable = partial(cluster_health.pmxcfs_writable, node=through)
-    # An attempt that was cut short may have left it disabled.
-    had = partial(has_state, sid=sid, state=state, or_state=DISABLED if given_up else "")
-    gone = partial(has_state, sid=sid, state=IGNORED)
-    ignored = Step(
+    # An interrupted attempt may have left the resource disabled.
+    has_original_state = partial(has_state, sid=sid, state=state, or_state=DISABLED if given_up else "")
+    is_ignored = partial(has_state, sid=sid, state=IGNORED)
+    ignore_step = Step(
         id=f"ha/ignore/{sid}",
         title=f"set HA resource {sid} to ignored{told(given_up)}",
         reads=_READS,
-        gate=(writable, had),
+        gate=(writable, has_original_state),
         act=(ignore(through, (sid,), given_up),),
-        done=(partial(left, sid=sid) if given_up else gone,),
+        done=(partial(left, sid=sid) if given_up else is_ignored,),
         settled=(partial(let_go, sid=sid),),
         timeout=_WITHIN,
         restored_by=f"ha/back/{sid}",
     )
-    back = Step(
+    restore_step = Step(
         id=f"ha/back/{sid}",
         title=f"set HA resource {sid} back to {state}",
         reads=_READS,
@@ -256,4 +259,4 @@ def around(
         done=(partial(has_state, sid=sid, state=state),),
         timeout=_WITHIN,
     )
-    return (ignored, *steps, back)
+    return (ignore_step, *steps, restore_step)

@@ -1,7 +1,7 @@
-"""Rules that the HA manager drops because they cannot be followed, alone or together; the reasons in its own terms.
+"""HA rules that the CRM drops because they are infeasible, alone or in combination, with the reasons in its terms.
 
-PVE checks this when a rule is written, and again, silently, whenever the manager reads the file: a rule that was right
-can fall away when a node leaves the cluster or a guest leaves HA.
+Proxmox VE checks feasibility when a rule is written, and again, silently, whenever the CRM reads the file. A rule that
+was valid can therefore be dropped when a node leaves the cluster or a guest is removed from HA.
 """
 
 from __future__ import annotations
@@ -14,21 +14,22 @@ from pvefleet.cluster.ha_status import NodePriority, RuleKind
 from pvefleet.core.formatting import count
 
 Key = tuple[RuleKind, str]
-"""What tells a rule or group from all others: a group and a rule may have the same name."""
+"""The unique key of a rule or group. The name is not enough, because a group and a rule may share it."""
 _MOST_NAMES = 4
 
 
 @dataclass(frozen=True, slots=True)
 class Constraint:
-    """A rule or a group, in the one form that verdicts are computed on.
+    """An HA rule or group, in the common form on which compliance is evaluated.
 
     Attributes:
-        type, affinity: in the words of the file.
-        resources: the guests it speaks of.
-        nodes: for node affinity and groups.
-        strict: may its guests run on these nodes only, or, where it is negative, never on them?
-        positive: together or to the nodes; False: apart or away from the nodes; None: a word that is not known here.
-        failback: does a group let its guests return to a better node? None where it says nothing about it.
+        type, affinity: as written in the file.
+        resources: the resources to which the constraint applies.
+        nodes: the nodes of a node affinity rule or a group.
+        strict: whether the resources must run only on these nodes or, for a negative rule, never on them.
+        positive: True for "together" or "on these nodes", False for "apart" or "not on these nodes", and None for an
+            affinity that pvefleet does not know.
+        failback: whether a group's resources return to a node with a higher priority; None for a rule.
     """
 
     name: str
@@ -45,188 +46,196 @@ class Constraint:
 
     @property
     def key(self) -> Key:
-        """What tells it from all others."""
+        """The unique key of the rule or group."""
         return self.kind, self.name
 
     def wanted(self, every: Collection[str]) -> frozenset[str]:
-        """Return the nodes where it wants its guests; a negative one names the others of *every* node."""
+        """Return the nodes on which the resources should run. For a negative rule, these are the rest of *every*."""
         named = frozenset(node.node for node in self.nodes)
         return frozenset(every) - named if self.positive is False else named
 
 
 def conflicts(constraints: Sequence[Constraint], nodes: Collection[str] | None) -> Mapping[Key, tuple[str, ...]]:
-    """Return the rules that are dropped, by their key, each with the reasons.
+    """Return the reasons why the CRM drops each infeasible rule, by rule key.
 
     Args:
-        constraints: all of them; those that are switched off take no part.
-        nodes: the nodes of the cluster; None where they are not known.
+        constraints: all rules and groups. Disabled rules are ignored.
+        nodes: the nodes of the cluster; None if they are unknown.
     """
-    live = [one for one in constraints if not one.disabled]
-    by_nodes = [one for one in live if one.kind in (RuleKind.NODE_AFFINITY, RuleKind.GROUP)]
-    among = [one for one in live if one.kind is RuleKind.RESOURCE_AFFINITY]
-    apart = [one for one in among if one.positive is False]
-    joined = kept_together(live)
-    of_guest: dict[str, list[Constraint]] = defaultdict(list)
-    for one in by_nodes:
-        for sid in set(one.resources):
-            of_guest[sid].append(one)
+    enabled = [rule for rule in constraints if not rule.disabled]
+    node_rules = [rule for rule in enabled if rule.kind in (RuleKind.NODE_AFFINITY, RuleKind.GROUP)]
+    resource_rules = [rule for rule in enabled if rule.kind is RuleKind.RESOURCE_AFFINITY]
+    negative_rules = [rule for rule in resource_rules if rule.positive is False]
+    joined = kept_together(enabled)
+    node_rules_by_sid: dict[str, list[Constraint]] = defaultdict(list)
+    for rule in node_rules:
+        for sid in set(rule.resources):
+            node_rules_by_sid[sid].append(rule)
     reasons = (
-        *_two_node_rules(of_guest),
-        *_away(by_nodes, nodes),
-        *_sizes(among, nodes),
-        *_together_and_apart(apart, joined),
-        *_priorities(among, of_guest),
-        *_joined(joined, of_guest),
-        *_too_few_nodes(apart, of_guest, nodes),
+        *_two_node_rules(node_rules_by_sid),
+        *_away(node_rules, nodes),
+        *_sizes(resource_rules, nodes),
+        *_together_and_apart(negative_rules, joined),
+        *_priorities(resource_rules, node_rules_by_sid),
+        *_joined(joined, node_rules_by_sid),
+        *_too_few_nodes(negative_rules, node_rules_by_sid, nodes),
     )
-    found: dict[Key, dict[str, None]] = defaultdict(dict)
-    for one, reason in reasons:
-        found[one.key][reason] = None
-    return {key: tuple(told) for key, told in found.items()}
+    reasons_by_rule: dict[Key, dict[str, None]] = defaultdict(dict)
+    for rule, reason in reasons:
+        reasons_by_rule[rule.key][reason] = None
+    return {key: tuple(rule_reasons) for key, rule_reasons in reasons_by_rule.items()}
 
 
 @dataclass(frozen=True, slots=True)
 class Together:
-    """Rules that keep guests together and share some of them: the HA manager makes them one."""
+    """Positive resource affinity rules that share resources, which the CRM merges into one."""
 
     rules: tuple[Constraint, ...]
     guests: frozenset[str]
 
 
 def kept_together(constraints: Iterable[Constraint]) -> tuple[Together, ...]:
-    """Return the rules that keep guests together, joined as the HA manager joins them.
+    """Merge the positive resource affinity rules in the same way as the CRM.
 
-    It takes the rules by their first guest, and adds each to the first set that it shares a guest with. So a rule that
-    links two sets goes to one of them, and leaves the other alone.
+    The CRM sorts the rules by their first resource and adds each rule to the first set with which it shares a resource.
+    A rule that links two sets therefore joins only one of them and leaves the other unchanged.
     """
-    positive = [one for one in constraints if one.kind is RuleKind.RESOURCE_AFFINITY and one.positive]
+    positive = [rule for rule in constraints if rule.kind is RuleKind.RESOURCE_AFFINITY and rule.positive]
     sets: list[tuple[list[Constraint], set[str]]] = []
     first: dict[str, int] = {}
-    for one in sorted(positive, key=lambda rule: (min(rule.resources, default=""), rule.name)):
-        at = min((first[sid] for sid in one.resources if sid in first), default=len(sets))
-        if at == len(sets):
+    for constraint in sorted(positive, key=lambda rule: (min(rule.resources, default=""), rule.name)):
+        index = min((first[sid] for sid in constraint.resources if sid in first), default=len(sets))
+        if index == len(sets):
             sets.append(([], set()))
-        sets[at][0].append(one)
-        sets[at][1].update(one.resources)
-        first |= {sid: min(at, first.get(sid, at)) for sid in one.resources}
+        sets[index][0].append(constraint)
+        sets[index][1].update(constraint.resources)
+        first |= {sid: min(index, first.get(sid, index)) for sid in constraint.resources}
     return tuple(Together(tuple(rules), frozenset(guests)) for rules, guests in sets)
 
 
 def companions(followed: Sequence[Constraint]) -> Mapping[Key, Mapping[str, str]]:
-    """Return by rule in force the guests that it binds without naming them, each with the one that it names."""
+    """Return the companions of each active rule: resources that it binds indirectly, without listing them.
+
+    Each companion maps to the listed resource with which it is kept together.
+    """
     joined = kept_together(followed)
     sets_of = _sets_by_guest(joined)
-    found = {}
-    for one in followed:
+    companions_by_rule = {}
+    for rule in followed:
         first: dict[int, str] = {}
-        for sid in one.resources:
-            for at in sets_of.get(sid, ()):
-                first.setdefault(at, sid)
-        found[one.key] = {
-            other: sid for at, sid in first.items() for other in sorted(joined[at].guests.difference(one.resources))
+        for sid in rule.resources:
+            for index in sets_of.get(sid, ()):
+                first.setdefault(index, sid)
+        companions_by_rule[rule.key] = {
+            other: sid
+            for index, sid in first.items()
+            for other in sorted(joined[index].guests.difference(rule.resources))
         }
-    return found
+    return companions_by_rule
 
 
 def _sets_by_guest(joined: Sequence[Together]) -> Mapping[str, Sequence[int]]:
-    """Return in which of the sets each guest is, by their places."""
-    found: dict[str, list[int]] = defaultdict(list)
-    for at, one in enumerate(joined):
-        for sid in one.guests:
-            found[sid].append(at)
-    return found
+    """Map each resource to the indexes of the sets in *joined* that contain it."""
+    indexes: dict[str, list[int]] = defaultdict(list)
+    for index, merged in enumerate(joined):
+        for sid in merged.guests:
+            indexes[sid].append(index)
+    return indexes
 
 
 _Reasons = Iterator[tuple[Constraint, str]]
 _OfGuest = Mapping[str, Sequence[Constraint]]
-"""The node affinity rules and groups of each guest."""
+"""The node affinity rules and groups of each resource."""
 
 
 def _two_node_rules(of_guest: _OfGuest) -> _Reasons:
     for sid, rules in of_guest.items():
         if len(rules) > 1:
-            for one in rules:
-                others = [other.name for other in rules[: _MOST_NAMES + 1] if other is not one]
-                yield one, f"{sid} is also in another node affinity rule: {shortened(others, of=len(rules) - 1)}"
+            for rule in rules:
+                others = [other.name for other in rules[: _MOST_NAMES + 1] if other is not rule]
+                yield rule, f"{sid} is also in another node affinity rule: {shortened(others, of=len(rules) - 1)}"
 
 
 def _away(by_nodes: Iterable[Constraint], nodes: Collection[str] | None) -> _Reasons:
-    for one in by_nodes:
-        if one.positive is False:
-            if nodes is not None and len(one.nodes) >= len(nodes):
-                yield one, "the rule excludes every node of the cluster"
-            if any(node.priority for node in one.nodes):
-                yield one, "a negative node affinity rule cannot have node priorities"
+    for rule in by_nodes:
+        if rule.positive is False:
+            if nodes is not None and len(rule.nodes) >= len(nodes):
+                yield rule, "the rule excludes every node of the cluster"
+            if any(node.priority for node in rule.nodes):
+                yield rule, "a negative node affinity rule cannot have node priorities"
 
 
 def _sizes(among: Iterable[Constraint], nodes: Collection[str] | None) -> _Reasons:
-    for one in among:
-        members = len(set(one.resources))
+    for rule in among:
+        members = len(set(rule.resources))
         if members < 2:
-            yield one, "a resource affinity rule needs at least two resources"
-        elif one.positive is False and nodes is not None and members > len(nodes):
-            yield one, f"the rule keeps {members} resources apart, but the cluster has only {count(len(nodes), 'node')}"
+            yield rule, "a resource affinity rule needs at least two resources"
+        elif rule.positive is False and nodes is not None and members > len(nodes):
+            yield (
+                rule,
+                f"the rule keeps {members} resources apart, but the cluster has only {count(len(nodes), 'node')}",
+            )
 
 
 def _together_and_apart(apart: Iterable[Constraint], joined: Sequence[Together]) -> _Reasons:
-    """Guests that are kept together, directly or through others, cannot be kept apart."""
+    """Yield conflicts for resources that are kept apart but also, directly or indirectly, kept together."""
     sets_of = _sets_by_guest(joined)
     for other in apart:
-        shared = Counter(at for sid in set(other.resources) for at in sets_of.get(sid, ()))
-        for rules in (joined[at].rules for at, common in shared.items() if common > 1):
+        shared = Counter(index for sid in set(other.resources) for index in sets_of.get(sid, ()))
+        for rules in (joined[index].rules for index, common in shared.items() if common > 1):
             yield other, f"the rule separates resources that are kept together by {_names(rules)}"
             for rule in rules:
                 together = rule.name
                 if len(set(rule.resources).intersection(other.resources)) < 2:
-                    together += f" and {_names([one for one in rules if one is not rule])}"
+                    together += f" and {_names([merged_rule for merged_rule in rules if merged_rule is not rule])}"
                 yield rule, f"rule {other.name} separates resources that are kept together by {together}"
 
 
 def _priorities(among: Iterable[Constraint], of_guest: _OfGuest) -> _Reasons:
-    for one in among:
-        paired = _paired(one.resources, of_guest)
+    for rule in among:
+        paired = _paired(rule.resources, of_guest)
         if any(len({node.priority for node in other.nodes}) > 1 for other in paired):
-            yield one, "one of the rule's resources is also in a node affinity rule with different node priorities"
+            yield rule, "one of the rule's resources is also in a node affinity rule with different node priorities"
             for other in paired:
                 yield (
                     other,
-                    f"a resource is also in resource affinity rule {one.name}, so node priorities must be equal",
+                    f"a resource is also in resource affinity rule {rule.name}, so node priorities must be equal",
                 )
 
 
 def _joined(joined: Iterable[Together], of_guest: _OfGuest) -> _Reasons:
-    """Guests that are kept together, directly or through others, may have one node affinity rule between them."""
+    """Yield conflicts for resources that are kept together, even indirectly, but have different node affinity rules."""
     for group in joined:
         paired = _paired(sorted(group.guests), of_guest)
         if len(paired) > 1:
             reason = f"resources that are kept together are in different node affinity rules: {_names(paired)}"
-            yield from ((one, reason) for one in (*group.rules, *paired))
+            yield from ((rule, reason) for rule in (*group.rules, *paired))
 
 
 def _too_few_nodes(apart: Iterable[Constraint], of_guest: _OfGuest, nodes: Collection[str] | None) -> _Reasons:
-    for one in apart:
-        paired = _paired(one.resources, of_guest)
+    for rule in apart:
+        paired = _paired(rule.resources, of_guest)
         if nodes is None and any(other.positive is False for other in paired):
             continue
-        located = {sid for sid in one.resources if sid in of_guest}
+        located = {sid for sid in rule.resources if sid in of_guest}
         allowed = {node for other in paired for node in other.wanted(nodes or ())}
         if len(allowed) < len(located):
             reason = (
-                f"rule {one.name} keeps {len(located)} resources apart, but their node affinity rules allow only "
+                f"rule {rule.name} keeps {len(located)} resources apart, but their node affinity rules allow only "
                 f"{count(len(allowed), 'node')}"
             )
-            yield from ((each, reason) for each in (one, *paired))
+            yield from ((affected, reason) for affected in (rule, *paired))
 
 
 def _paired(resources: Iterable[str], of_guest: _OfGuest) -> tuple[Constraint, ...]:
-    return tuple({one.key: one for sid in resources for one in of_guest.get(sid, ())}.values())
+    return tuple({rule.key: rule for sid in resources for rule in of_guest.get(sid, ())}.values())
 
 
 def _names(rules: Iterable[Constraint]) -> str:
-    return shortened([one.name for one in rules])
+    return shortened([rule.name for rule in rules])
 
 
 def shortened(names: Sequence[str], *, of: int = 0) -> str:
-    """Return the first few names, and how many more there are; *of* says how many where these are not all."""
-    more = max(of, len(names)) - _MOST_NAMES
-    return ", ".join(names[:_MOST_NAMES]) + (f" and {more} more" if more > 0 else "")
+    """Join the first few *names* and count the rest. *of* is the total if *names* is not the complete list."""
+    omitted = max(of, len(names)) - _MOST_NAMES
+    return ", ".join(names[:_MOST_NAMES]) + (f" and {omitted} more" if omitted > 0 else "")

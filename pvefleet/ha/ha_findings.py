@@ -1,4 +1,4 @@
-"""Findings about HA's manager, agents, watchdogs and guests."""
+"""Findings about the CRM, the LRMs, the watchdogs and the HA resources."""
 
 from __future__ import annotations
 
@@ -38,39 +38,42 @@ from pvefleet.ha.ha_placement import Judged
 from pvefleet.ha.ha_rows import exists, manager_state, node_rows
 
 FENCE_SECONDS = 200.0
-"""Fencing takes up to two minutes, over three where the dead node was the manager's; then something is wrong."""
+"""Fencing takes up to two minutes, or just over three if the failed node was the master. Longer indicates a fault."""
 MIGRATION_SECONDS = 1800.0
 _SETTLED = frozenset({"started", "request_stop", "stopped", "freeze"})
-"""States in which the manager's word for a guest's node should be where its configuration file is."""
+"""The states in which the CRM's node for a resource should match the location of the guest's configuration file."""
 _LEAVING_MODES = frozenset({"restart", "shutdown"})
 
 
 def manager_findings(view: HaView, subject: str) -> Iterator[Finding]:
-    """Yield a missing manager, a disarmed HA, orders that wait. Without quorum no manager can report: not a finding."""
+    """Yield findings for a missing master, disarmed HA, a stalled command queue and a timestamp in the future.
+
+    Without quorum the CRM cannot update its status, so an outdated status is not reported then.
+    """
     state = manager_state(view)
     master = view.manager.master_node if view.manager else None
-    waiting = view.files.commands.value if view.files else None
-    orders = [f"queued CRM command: {line}" for line in waiting.lines] if waiting else []
-    wanted = any(resource.state != "ignored" for resource in (view.resources or {}).values())
+    queue = view.files.commands.value if view.files else None
+    queued = [f"queued CRM command: {line}" for line in queue.lines] if queue else []
+    has_managed_resources = any(resource.state != "ignored" for resource in (view.resources or {}).values())
     stopped = by_stopping(view)
-    if view.quorate and wanted and not stopped and state in (ManagerState.SILENT, ManagerState.NONE):
+    if view.quorate and has_managed_resources and not stopped and state in (ManagerState.SILENT, ManagerState.NONE):
         age = view.manager_age or 0.0
         message = "the cluster has no CRM master"
         if master:
             message = f"the CRM master on {master} has not updated its status for {age:.0f} s"
-        down = [(agent.name, agent.units.crm) for agent in view.agents if agent.units and agent.units.crm != "active"]
+        down = [(lrm.name, lrm.units.crm) for lrm in view.agents if lrm.units and lrm.units.crm != "active"]
         evidence = [f"{name}: pve-ha-crm is {state}" for name, state in down]
         fix = "Start the CRM on {node}: `systemctl start pve-ha-crm; journalctl -u pve-ha-crm -n 50`" if down else ""
         yield HA_WITHOUT_MANAGER.finding(
-            subject, message, [*evidence, *orders], fix=fix, node=down[0][0] if down else ""
+            subject, message, [*evidence, *queued], fix=fix, node=down[0][0] if down else ""
         )
-    elif view.quorate and not stopped and waiting and waiting.changed_at is not None and orders and view.files:
-        age = view.files.clock - waiting.changed_at
+    elif view.quorate and not stopped and queue and queue.changed_at is not None and queued and view.files:
+        age = view.files.clock - queue.changed_at
         if age > SILENT_SECONDS:
-            yield HA_ORDERS_NOT_TAKEN.finding(subject, f"the CRM has not processed its queue for {age:.0f} s", orders)
+            yield HA_ORDERS_NOT_TAKEN.finding(subject, f"the CRM has not processed its queue for {age:.0f} s", queued)
     if view.manager and view.manager.disarm:
         disarm = view.manager.disarm
-        evidence = ["pve-ha-lrm and pve-ha-crm were stopped cleanly on every node", *orders] if stopped else []
+        evidence = ["pve-ha-lrm and pve-ha-crm were stopped cleanly on every node", *queued] if stopped else []
         message = f"HA is {disarm.state} (resource mode: {disarm.mode})"
         yield HA_DISARMED.finding(subject, message, evidence, node=view.speaker)
     if master and view.manager_age is not None and view.manager_age < -DRIFT_SECONDS:
@@ -79,24 +82,24 @@ def manager_findings(view: HaView, subject: str) -> Iterator[Finding]:
 
 
 def agent_findings(view: HaView) -> Iterator[Finding]:
-    """Yield what is wrong with each node's agent, watchdog and daemons, and every maintenance."""
+    """Yield the findings about each node's LRM, watchdog and HA services, and one for each node in maintenance."""
     rows = {row.name: row for row in node_rows(view)}
-    unclear = {name for name, seen in view.files.agents if seen.problem} if view.files else set()
-    for agent in view.agents:
-        row = rows[agent.name]
-        if agent.watchdog and agent.watchdog.armed and agent.quorate is False:
-            message = f"{agent.name} is not quorate and its watchdog is armed: the node is about to reset itself"
-            yield WATCHDOG_WITHOUT_QUORUM.finding(agent.name, message, ["/run/watchdog-mux.active exists"])
+    unread = {name for name, seen in view.files.agents if seen.problem} if view.files else set()
+    for lrm in view.agents:
+        row = rows[lrm.name]
+        if lrm.watchdog and lrm.watchdog.armed and lrm.quorate is False:
+            message = f"{lrm.name} is not quorate and its watchdog is armed: the node is about to reset itself"
+            yield WATCHDOG_WITHOUT_QUORUM.finding(lrm.name, message, ["/run/watchdog-mux.active exists"])
         if row.maintenance not in (None, Maintenance.NO, Maintenance.LEAVING):
-            yield _maintenance(agent, row)
-        if view.used and view.quorate and agent.member and agent.quorate is not False and not by_stopping(view):
-            if agent.name not in unclear:
-                yield from _agent(agent, row)
-            yield from _daemons(agent)
+            yield _maintenance(lrm, row)
+        if view.used and view.quorate and lrm.member and lrm.quorate is not False and not by_stopping(view):
+            if lrm.name not in unread:
+                yield from _agent(lrm, row)
+            yield from _daemons(lrm)
 
 
 def _maintenance(agent: Agent, row: HaNodeRow) -> Finding:
-    said = {
+    descriptions = {
         Maintenance.REQUESTED: "has been asked to enter maintenance mode, but its LRM has not done so yet",
         Maintenance.DRAINING: "is in maintenance mode, but is not drained yet",
         Maintenance.DRAINED: "is in maintenance mode and drained",
@@ -104,32 +107,34 @@ def _maintenance(agent: Agent, row: HaNodeRow) -> Finding:
     evidence = [f"active HA resources: {row.active}"] if row.active else []
     if agent.watchdog and agent.watchdog.armed:
         evidence.append("the watchdog is armed")
-    words = said[row.maintenance or Maintenance.REQUESTED]
+    description = descriptions[row.maintenance or Maintenance.REQUESTED]
     if agent.status and agent.status.mode == "maintenance" and not agent.fresh:
-        words = "is in maintenance mode, and its LRM is unresponsive"
-    return IN_MAINTENANCE.finding(agent.name, f"{agent.name} {words}", evidence)
+        description = "is in maintenance mode, and its LRM is unresponsive"
+    return IN_MAINTENANCE.finding(agent.name, f"{agent.name} {description}", evidence)
 
 
 def _agent(agent: Agent, row: HaNodeRow) -> Iterator[Finding]:
     status, age = agent.status, agent.age
-    said = [f"pve-ha-lrm is {agent.units.lrm}"] if agent.units else []
-    there = [f"HA resources on {agent.name}: {row.services}"] if row.services else []
-    silent = HA_AGENT_SILENT if row.services else IDLE_HA_AGENT_SILENT
+    unit_evidence = [f"pve-ha-lrm is {agent.units.lrm}"] if agent.units else []
+    resource_evidence = [f"HA resources on {agent.name}: {row.services}"] if row.services else []
+    finding_kind = HA_AGENT_SILENT if row.services else IDLE_HA_AGENT_SILENT
     units = ["pve-ha-lrm"] if agent.units else []
     if status is None or age is None:
-        if said or there:
-            yield silent.finding(
-                agent.name, f"the LRM on {agent.name} has never written a status", said, affected=units
+        if unit_evidence or resource_evidence:
+            yield finding_kind.finding(
+                agent.name, f"the LRM on {agent.name} has never written a status", unit_evidence, affected=units
             )
     elif age > SILENT_SECONDS:
-        evidence = [f"last LRM status: {status.state}, mode {status.mode}", *said, *there]
+        evidence = [f"last LRM status: {status.state}, mode {status.mode}", *unit_evidence, *resource_evidence]
         message = f"the LRM on {agent.name} has not updated its status for {age:.0f} s"
-        yield silent.finding(agent.name, message, evidence, affected=units)
+        yield finding_kind.finding(agent.name, message, evidence, affected=units)
     elif age < -DRIFT_SECONDS:
         message = f"the status timestamp of the LRM on {agent.name} is {-age:.0f} s in the future"
         yield HA_REPORT_FROM_FUTURE.finding(agent.name, message)
     elif status.mode in _LEAVING_MODES:
-        yield HA_AGENT_STOPPING.finding(agent.name, f"the LRM on {agent.name} is in {status.mode} mode", there)
+        yield HA_AGENT_STOPPING.finding(
+            agent.name, f"the LRM on {agent.name} is in {status.mode} mode", resource_evidence
+        )
     elif status.state == "lost_agent_lock":
         yield HA_AGENT_LOST_LOCK.finding(agent.name, f"the LRM on {agent.name} has lost its agent lock")
     elif status.state == "active" and agent.watchdog and not agent.watchdog.armed:
@@ -139,7 +144,10 @@ def _agent(agent: Agent, row: HaNodeRow) -> Iterator[Finding]:
 
 
 def _daemons(agent: Agent) -> Iterator[Finding]:
-    """The agent's own daemon is told of by its silence; a daemon that starts is not down."""
+    """Yield a finding if watchdog-mux or the CRM is neither running nor starting.
+
+    A stopped LRM is reported through its outdated status instead.
+    """
     if agent.units is None:
         return
     states = {"watchdog-mux": agent.units.watchdog_mux, "pve-ha-crm": agent.units.crm}
@@ -153,20 +161,23 @@ def _daemons(agent: Agent) -> Iterator[Finding]:
 def service_findings(
     view: HaView, judged: Iterable[Judged], services: Sequence[HaServiceRow], subject: str
 ) -> Iterator[Finding]:
-    """Yield guests that HA has given up, cannot place, or does not find; those of one node in one finding."""
-    ended = {one.uid: one.exit_code for agent in view.agents if agent.status for one in agent.status.results}
-    rules = {one.constraint.key: one.constraint for one in judged}
+    """Yield findings for resources that are in error, have no recovery node, or are missing.
+
+    Resources that are frozen or wait for fencing are reported in one finding per node.
+    """
+    exit_codes = {result.uid: result.exit_code for lrm in view.agents if lrm.status for result in lrm.status.results}
+    rules = {evaluation.constraint.key: evaluation.constraint for evaluation in judged}
     waiting: dict[str, list[str]] = defaultdict(list)
     frozen: dict[str, list[str]] = defaultdict(list)
     for row in services:
         if row.crm_state == "error":
-            evidence = _why_error(view, row, ended)
+            evidence = _why_error(view, row, exit_codes)
             message = f"HA resource {row.sid} is in error state on {row.node}"
             yield HA_GUEST_IN_ERROR.finding(row.sid, message, evidence, guest=row.vmid or row.sid)
         elif row.crm_state == "recovery":
             evidence = [
-                f"{place.kind} {place.name}: {', '.join(_wanted(view, rules[place.kind, place.name]))}"
-                for place in row.placements
+                f"{placement.kind} {placement.name}: {', '.join(_wanted(view, rules[placement.kind, placement.name]))}"
+                for placement in row.placements
             ]
             message = f"HA has found no recovery node for {row.sid} since {row.node} was fenced"
             yield HA_GUEST_IN_RECOVERY.finding(row.sid, message, evidence, guest=row.vmid or row.sid)
@@ -187,10 +198,10 @@ def service_findings(
 
 
 def _why_error(view: HaView, row: HaServiceRow, ended: Mapping[str, int]) -> list[str]:
-    """Return what is known of the reason, with the exit codes of the manager's orders by their names."""
+    """Return the evidence for a resource in state ``error``. *ended* maps the UID of a CRM request to its exit code."""
     service = view.services[row.sid]
     evidence = []
-    # For a guest in error the agent does nothing more, and succeeds: that is no reason.
+    # For a resource in error, the LRM does nothing and reports success, so exit code 0 explains nothing.
     if service.uid is not None and ended.get(service.uid):
         evidence.append(f"last LRM result: exit code {ended[service.uid]}")
     if service.failed_nodes:
@@ -227,24 +238,24 @@ def _missing(view: HaView, row: HaServiceRow) -> Iterator[Finding]:
 
 
 def _fenced(view: HaView, waiting: Mapping[str, list[str]]) -> Iterator[Finding]:
-    ages = {agent.name: agent.age for agent in view.agents}
+    ages = {lrm.name: lrm.age for lrm in view.agents}
     for node, sids in waiting.items():
         age = ages.get(node)
         late = age is not None and age > FENCE_SECONDS
-        silent = "" if age is None else f" (unresponsive for {age:.0f} s)"
+        age_note = "" if age is None else f" (unresponsive for {age:.0f} s)"
         progress = "has still not been fenced" if late else "is being fenced"
-        message = f"{node}{silent} {progress}; its HA resources are waiting for recovery"
+        message = f"{node}{age_note} {progress}; its HA resources are waiting for recovery"
         yield (FENCING_LATE if late else HA_FAILOVER_UNDER_WAY).finding(node, message, sids)
 
 
 def _frozen(view: HaView, frozen: Mapping[str, list[str]]) -> Iterator[Finding]:
-    """A freeze by disarming, or by an agent that is being stopped or is silent, is told of by that."""
+    """Yield a finding per node with frozen resources, unless a disarm or a stopping or unresponsive LRM explains it."""
     if view.manager and view.manager.disarm:
         return
-    agents = {agent.name: agent for agent in view.agents}
+    lrms = {lrm.name: lrm for lrm in view.agents}
     for node, sids in frozen.items():
-        agent = agents.get(node)
-        status = agent.status if agent else None
-        if agent and agent.member and status and (status.mode in _LEAVING_MODES or not agent.fresh):
+        lrm = lrms.get(node)
+        status = lrm.status if lrm else None
+        if lrm and lrm.member and status and (status.mode in _LEAVING_MODES or not lrm.fresh):
             continue
         yield HA_GUESTS_FROZEN.finding(node, f"HA resources on {node} are frozen and would not be recovered", sids)

@@ -1,7 +1,7 @@
-"""Orders to HA: ``ha-manager`` exits 0 for those, too, that the manager refuses or loses. Its journal tells them apart.
+"""CRM commands that move guests. ``ha-manager`` exits 0 even if the CRM refuses or loses one; only its journal tells.
 
-The manager takes orders once in a round of 10 s, and keeps one for each guest until the guest's state changes. Only a
-guest that is started or stopped carries one out.
+The CRM reads its queue once per 10 s cycle, and keeps one command per resource until the resource's state changes. It
+carries out a command only if the resource is in state ``started`` or ``stopped``.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from pvefleet.engine.procedure import REFUSED, Command
 from pvefleet.facts.cluster_facts import ClusterFacts
 
 _ATTEMPTS, _SECONDS = 4, 25
-"""So often an order is sent, and so many seconds the manager has to take it up: two rounds and some more."""
+"""How often a command is sent, and the seconds that the CRM has to accept it each time: a little over two cycles."""
 
-# The journal is that of the manager's node. Its new state is on disk a moment after it was told there.
+# The script reads the journal of the master. The CRM writes its new state to disk a moment after logging it.
 _MOVE = f"""\
 verb=$1 sid=$2 node=$3
 for attempt in $(seq {_ATTEMPTS}); do
@@ -40,13 +40,13 @@ exit {REFUSED}
 
 
 def move(through: str, verb: str, sid: str, pve_name: str) -> Command:
-    """Return the command that has HA move a guest: sent again where it was lost, refused in the manager's own words.
+    """Return the command that has HA move a guest. It resends a lost request, and quotes the CRM if that refuses.
 
     Args:
-        through: the manager's node.
+        through: the master node.
         verb: ``migrate`` or ``relocate``.
-        sid: the guest.
-        pve_name: what the cluster calls the node that takes it.
+        sid: the resource ID.
+        pve_name: the target node's name in the cluster.
     """
     argv = ("/bin/sh", "-c", _MOVE, "pvefleet-move", verb, sid, pve_name)
     note = f"ha-manager crm-command {verb} {sid} {pve_name}"
@@ -54,9 +54,9 @@ def move(through: str, verb: str, sid: str, pve_name: str) -> Command:
 
 
 def takes_orders(facts: ClusterFacts) -> Verdict:
-    """Does HA do what it is told? Disarmed, it drops orders; where guests are under HA, a manager has to report.
+    """Check that the CRM processes commands: HA is not disarmed, and a master is active if there are HA resources.
 
-    Where none are, nobody manages, and the first order wakes a manager up.
+    A disarmed CRM drops commands. Without HA resources there is no active master, and the first command activates one.
     """
     view = ha_view(facts, membership(facts))
     if view.manager is None:
@@ -67,7 +67,7 @@ def takes_orders(facts: ClusterFacts) -> Verdict:
 
 
 def carries_out(facts: ClusterFacts, *, sid: str) -> Verdict:
-    """Is the guest in a state in which HA carries an order out, and in the one that is wanted of it?"""
+    """Check that the resource is in its requested state, ``started`` or ``stopped``, in which HA accepts commands."""
     view = ha_view(facts, membership(facts))
     service, wanted = view.services.get(sid), _wanted(view, sid)
     if service is None:
@@ -85,7 +85,7 @@ def _wanted(view: HaView, sid: str) -> str:
 
 
 def is_on(facts: ClusterFacts, *, sid: str, node: str) -> Verdict:
-    """Has HA brought the guest to the node? One that it has put back where it was has failed to go."""
+    """Check that HA has moved the resource to *node*. If the resource is back on its old node, the move has failed."""
     view = ha_view(facts, membership(facts))
     service = view.services.get(sid)
     if service is None:
@@ -94,10 +94,10 @@ def is_on(facts: ClusterFacts, *, sid: str, node: str) -> Verdict:
         return unmet(f"HA is still moving {sid} from {service.node} to {service.target}")
     if service.node == node:
         return MET
-    orders = view.files.commands.value if view.files else None
-    taken = (view.manager.timestamp if view.manager else None) or 0
-    # The manager empties the file as its round begins, and tells what has come of the orders as that ends.
-    if orders is not None and orders.changed_at is not None and (orders.lines or taken <= orders.changed_at):
+    queue = view.files.commands.value if view.files else None
+    status_written_at = (view.manager.timestamp if view.manager else None) or 0
+    # The CRM empties the queue at the start of a cycle, but writes the results to its status only at the end.
+    if queue is not None and queue.changed_at is not None and (queue.lines or status_written_at <= queue.changed_at):
         return unmet("the CRM is still processing its command queue")
-    why = f"HA did not move {sid}; see the migration task log on {service.node}"
-    return Verdict(False, why, final=True, needs_second_poll=True)
+    reason = f"HA did not move {sid}; see the migration task log on {service.node}"
+    return Verdict(False, reason, final=True, needs_second_poll=True)

@@ -1,7 +1,7 @@
-"""Where HA's guests are against where rules and groups want them: satisfied, best effort, or violated.
+"""The compliance of HA resources with their rules and groups: satisfied, best effort, or violated.
 
-PVE itself says of a rule only whether it can be followed at all. Whether it is followed is computed here, from the
-place the manager has for each guest. Higher priorities are preferred; a guest that does not run violates nothing.
+Proxmox VE reports only whether a rule is feasible. Whether it is satisfied is computed here, from each resource's node
+in the manager status. Higher priorities are preferred, and a guest that is not running violates no rule.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from pvefleet.core.program import NAME
 from pvefleet.ha.ha_conflicts import Constraint, Key, companions, conflicts, shortened
 
 _PLACED = frozenset({"started", "request_stop", "freeze", "error", "migrate", "relocate"})
-"""The manager's states in which a guest takes a place; in ``fence`` and ``recovery`` it is nowhere."""
+"""The CRM states in which a resource occupies a node. In ``fence`` and ``recovery`` it occupies none."""
 _KINDS = frozenset({RuleKind.NODE_AFFINITY, RuleKind.RESOURCE_AFFINITY})
 _AFFINITY = {"positive": True, "negative": False, None: True}
 _WORST = (
@@ -34,13 +34,13 @@ _MOST_GUESTS = 4
 
 @dataclass(frozen=True, slots=True)
 class Judged:
-    """A rule or group with its verdicts.
+    """The evaluation of a rule or group.
 
     Attributes:
-        verdict: the worst over its guests.
-        reasons: what makes it that.
-        conflicts: why the manager drops it; empty where it does not.
-        guests: verdict and reason by sid.
+        verdict: the worst verdict among its resources.
+        reasons: the explanations of the verdict.
+        conflicts: the reasons why the CRM drops the rule; empty if it does not.
+        guests: the verdict and reason for each resource, by resource ID.
     """
 
     constraint: Constraint
@@ -51,17 +51,17 @@ class Judged:
 
 
 def worst(verdicts: Iterable[Verdict]) -> Verdict | None:
-    """Return the verdict that stands for all, or None for none."""
+    """Return the worst of *verdicts*, or None if there are none."""
     present = set(verdicts)
-    return next((one for one in _WORST if one in present), None)
+    return next((verdict for verdict in _WORST if verdict in present), None)
 
 
 def constraints(view: HaView) -> tuple[Constraint, ...]:
     """Return the groups, then the rules, in the order of their files."""
     members: dict[str, list[str]] = defaultdict(list)
-    for one in (view.resources or {}).values():
-        if one.group:
-            members[one.group].append(one.sid)
+    for resource in (view.resources or {}).values():
+        if resource.group:
+            members[resource.group].append(resource.sid)
     groups = [
         Constraint(
             name=group.name,
@@ -98,36 +98,36 @@ def constraints(view: HaView) -> tuple[Constraint, ...]:
 
 
 def _nodes(nodes: Iterable[tuple[str, int | None]]) -> tuple[NodePriority, ...]:
-    made = [NodePriority(node, priority or 0) for node, priority in nodes]
-    return tuple(sorted(made, key=lambda one: (-one.priority, one.node)))
+    priorities = [NodePriority(node, priority or 0) for node, priority in nodes]
+    return tuple(sorted(priorities, key=lambda entry: (-entry.priority, entry.node)))
 
 
 def judge(view: HaView) -> tuple[Judged, ...]:
-    """Return every group and rule with its verdict."""
-    every, dropped, bound = followed(view)
-    return tuple(_judged(view, one, dropped.get(one.key, ()), bound.get(one.key, {})) for one in every)
+    """Evaluate every group and rule."""
+    all_rules, dropped, bound = followed(view)
+    return tuple(_judged(view, rule, dropped.get(rule.key, ()), bound.get(rule.key, {})) for rule in all_rules)
 
 
 def held(view: HaView) -> Mapping[str, frozenset[str]]:
-    """Return the nodes to which strict rules and restricted groups hold a guest, by its sid; free ones are left out."""
-    found: dict[str, frozenset[str]] = {}
-    every, _, bound = followed(view)
-    for one in every:
-        if one.key in bound and one.strict and one.kind in (RuleKind.GROUP, RuleKind.NODE_AFFINITY):
-            found |= dict.fromkeys((*one.resources, *bound[one.key]), one.wanted(view.nodes))
-    return found
+    """Map each resource that a strict rule or restricted group applies to, by ID, to the nodes where it may run."""
+    allowed: dict[str, frozenset[str]] = {}
+    all_rules, _, bound = followed(view)
+    for rule in all_rules:
+        if rule.key in bound and rule.strict and rule.kind in (RuleKind.GROUP, RuleKind.NODE_AFFINITY):
+            allowed |= dict.fromkeys((*rule.resources, *bound[rule.key]), rule.wanted(view.nodes))
+    return allowed
 
 
 def followed(
     view: HaView,
 ) -> tuple[tuple[Constraint, ...], Mapping[Key, tuple[str, ...]], Mapping[Key, Mapping[str, str]]]:
-    """Return all rules and groups; why the manager drops some; and the companions that those in force bind, too."""
-    every = constraints(view)
+    """Return all rules and groups, the conflicts of those that the CRM drops, and the companions of the active ones."""
+    all_rules = constraints(view)
     if view.reads_rules is False:
-        # An old manager knows no rules; a new one turns groups into rules as it reads them.
-        return every, {}, {one.key: {} for one in every if one.kind is RuleKind.GROUP}
-    dropped = conflicts(every, view.node_states or None)
-    return every, dropped, companions([one for one in every if not one.disabled and one.key not in dropped])
+        # An old CRM does not support rules. A new CRM converts groups into rules when it reads them.
+        return all_rules, {}, {rule.key: {} for rule in all_rules if rule.kind is RuleKind.GROUP}
+    dropped = conflicts(all_rules, view.node_states or None)
+    return all_rules, dropped, companions([rule for rule in all_rules if not rule.disabled and rule.key not in dropped])
 
 
 def _judged(view: HaView, one: Constraint, dropped: tuple[str, ...], bound: Mapping[str, str]) -> Judged:
@@ -144,12 +144,12 @@ def _judged(view: HaView, one: Constraint, dropped: tuple[str, ...], bound: Mapp
     else:
         guests = {sid: _on_nodes(view, one, sid) for sid in one.resources}
         guests |= {sid: _through(_on_nodes(view, one, sid), named) for sid, named in bound.items()}
-    verdict = worst(place.verdict for place in guests.values()) or Verdict.NOT_RUNNING
+    verdict = worst(placement.verdict for placement in guests.values()) or Verdict.NOT_RUNNING
     return Judged(one, verdict, _reasons(view, guests, verdict), (), guests)
 
 
 def _through(place: Placement, named: str) -> Placement:
-    """Say of a guest that the rule does not name why it is bound by it."""
+    """Add to the reason why the rule applies to a resource that it does not list."""
     if place.verdict not in (Verdict.VIOLATED, Verdict.BEST_EFFORT):
         return place
     return replace(place, reason=f"{place.reason}, because it is kept together with {named}")
@@ -157,9 +157,11 @@ def _through(place: Placement, named: str) -> Placement:
 
 def _reasons(view: HaView, guests: Mapping[str, Placement], verdict: Verdict) -> tuple[str, ...]:
     reasons = [
-        f"{sid} on {view.services[sid].node} {place.reason}" if sid in view.services else f"{sid} {place.reason}"
-        for sid, place in guests.items()
-        if place.verdict is verdict and place.reason
+        f"{sid} on {view.services[sid].node} {placement.reason}"
+        if sid in view.services
+        else f"{sid} {placement.reason}"
+        for sid, placement in guests.items()
+        if placement.verdict is verdict and placement.reason
     ]
     if len(reasons) <= _MOST_REASONS:
         return tuple(reasons)
@@ -167,14 +169,14 @@ def _reasons(view: HaView, guests: Mapping[str, Placement], verdict: Verdict) ->
 
 
 def _all(one: Constraint, verdict: Verdict, reasons: tuple[str, ...] = (), dropped: tuple[str, ...] = ()) -> Judged:
-    """Judge all guests of a rule alike."""
+    """Return an evaluation that gives all resources of the rule the same verdict."""
     reason = reasons[0] if reasons else ""
     guests = {sid: Placement(one.name, one.kind, verdict, reason) for sid in one.resources}
     return Judged(one, verdict, reasons, dropped, guests)
 
 
 def _place(view: HaView, one: Constraint, sid: str) -> str | Placement:
-    """Return the node where a guest takes a place, or the verdict on a guest that takes none."""
+    """Return the node that the resource occupies or, if it occupies none, its final ``Placement``."""
     resource, service = (view.resources or {}).get(sid), view.services.get(sid)
     if view.manager is None or view.resources is None:
         verdict, reason = Verdict.UNKNOWN, "has an unknown HA state"
@@ -200,13 +202,13 @@ def _on_nodes(view: HaView, one: Constraint, sid: str) -> Placement:
 
 
 def _on_node(view: HaView, one: Constraint, sid: str, node: str) -> tuple[Verdict, str]:
-    named = {each.node: each.priority for each in one.nodes}
+    named = {entry.node: entry.priority for entry in one.nodes}
     outside = Verdict.VIOLATED if one.strict else Verdict.BEST_EFFORT
     if one.positive is False:
         if node not in named:
             return Verdict.SATISFIED, ""
         return outside, f"should not run on {', '.join(named)}"
-    top = [each for each in named if named[each] == max(named.values(), default=0)]
+    top = [name for name in named if named[name] == max(named.values(), default=0)]
     if node in top:
         return Verdict.SATISFIED, ""
     if node not in named and one.strict:
@@ -235,18 +237,22 @@ def _moving(view: HaView, sid: str) -> str:
 
 
 def _among(view: HaView, one: Constraint, bound: Mapping[str, str]) -> dict[str, Placement]:
-    """Judge guests among themselves: those that take a place must share it, or must not."""
-    made: dict[str, Placement] = {}
-    at: dict[str, list[str]] = defaultdict(list)
+    """Evaluate a resource affinity rule: the resources that occupy a node must share it, or must not."""
+    placements: dict[str, Placement] = {}
+    sids_by_node: dict[str, list[str]] = defaultdict(list)
     for sid in (*one.resources, *bound):
         place = _place(view, one, sid)
         if isinstance(place, Placement):
-            made[sid] = place
+            placements[sid] = place
         else:
-            at[place].append(sid)
-    for node, sids in at.items():
+            sids_by_node[place].append(sid)
+    for node, sids in sids_by_node.items():
         if one.positive:
-            others = [f"{shortened(theirs)} on {there}" for there, theirs in sorted(at.items()) if there != node]
+            others = [
+                f"{shortened(other_sids)} on {other_node}"
+                for other_node, other_sids in sorted(sids_by_node.items())
+                if other_node != node
+            ]
             apart = "; ".join(others[:_MOST_GUESTS]) + ("; and others" if len(others) > _MOST_GUESTS else "")
             reasons = dict.fromkeys(sids, f"must be together with {apart}" if others else "")
         else:
@@ -258,15 +264,15 @@ def _among(view: HaView, one: Constraint, bound: Mapping[str, str]) -> dict[str,
         for sid in sids:
             reason = reasons.get(sid, "")
             verdict = Verdict.VIOLATED if reason else Verdict.SATISFIED
-            made[sid] = Placement(one.name, one.kind, verdict, reason + _moving(view, sid) if reason else "")
-    return made
+            placements[sid] = Placement(one.name, one.kind, verdict, reason + _moving(view, sid) if reason else "")
+    return placements
 
 
 def _rivals(sids: Sequence[str], bound: Mapping[str, str]) -> Mapping[str, Sequence[str]]:
-    """Return those of some guests from which each must be apart.
+    """Map each resource in *sids* to the others in *sids* from which it must be kept apart.
 
-    The companions of a guest that the rule names must be apart from the other guests that it names, as that one is.
+    The companions of a listed resource must be apart from the rule's other resources, like that resource itself.
     """
     named = [sid for sid in sids if sid not in bound]
-    found = {sid: [other for other in sids if sid not in (other, bound.get(other))] for sid in named}
-    return found | {sid: [other for other in named if other != bound[sid]] for sid in sids if sid in bound}
+    rivals = {sid: [other for other in sids if sid not in (other, bound.get(other))] for sid in named}
+    return rivals | {sid: [other for other in named if other != bound[sid]] for sid in sids if sid in bound}

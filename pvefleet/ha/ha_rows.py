@@ -1,4 +1,4 @@
-"""The rows of HA's reports: guests, nodes, rules, groups, the manager."""
+"""The rows of the HA reports: resources, nodes, rules, groups and the CRM master."""
 
 from __future__ import annotations
 
@@ -27,16 +27,16 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.ha.ha_placement import Judged, worst
 
 _RESTS = frozenset({"stopped", "freeze", "error", "request_start"})
-"""States in which a guest does not count as active on its node, as PVE's own ``count_active_services`` has it."""
+"""The states in which a resource does not count as active, as in Proxmox VE's ``count_active_services``."""
 _TYPES = {"vm": "qemu", "ct": "lxc"}
 
 
 def service_rows(facts: ClusterFacts, view: HaView, judged: Sequence[Judged]) -> tuple[HaServiceRow, ...]:
-    """Return every guest that is configured for HA or that the manager still deals with, by number."""
+    """Return a row for each resource that is configured or still in the manager status, sorted by VMID."""
     placements: dict[str, list[Placement]] = defaultdict(list)
-    for one in judged:
-        for sid, place in one.guests.items():
-            placements[sid].append(place)
+    for evaluation in judged:
+        for sid, placement in evaluation.guests.items():
+            placements[sid].append(placement)
     moving = _moving_seconds(facts)
     sids = sorted({*(view.resources or {}), *view.services}, key=lambda sid: (_vmid(sid) or 0, sid))
     return tuple(_service(view, sid, tuple(placements[sid]), moving) for sid in sids)
@@ -63,7 +63,7 @@ def _service(
         node=node,
         target=service.target if service else None,
         requested=_requested(resource) if resource else None,
-        verdict=worst(place.verdict for place in placements),
+        verdict=worst(placement.verdict for placement in placements),
         placements=placements,
         max_restart=None if resource is None else _or_one(resource.max_restart),
         max_relocate=None if resource is None else _or_one(resource.max_relocate),
@@ -78,12 +78,12 @@ def _or_one(value: int | None) -> int:
 
 
 def _requested(resource: HaResource) -> str:
-    """Return what is wanted of a guest; nothing written means ``started``, which was once called ``enabled``."""
+    """Return the requested state. The default is ``started``, for which ``enabled`` is an old alias."""
     return "started" if resource.state in (None, "enabled") else str(resource.state)
 
 
 def exists(view: HaView, sid: str) -> bool | None:
-    """Say whether the guest behind *sid* exists with the type that the sid names; None where that was not read."""
+    """Return whether the guest exists and has the type that *sid* names; None if the guest list was not read."""
     if view.guests is None:
         return None
     owner = view.owner(_vmid(sid))
@@ -91,13 +91,13 @@ def exists(view: HaView, sid: str) -> bool | None:
 
 
 def _state(view: HaView, sid: str, resource: HaResource | None, service: ServiceStatus | None) -> str:
-    """Return a guest's state in the words of ``ha-manager status``, ``?`` where the manager's file was not read."""
+    """Return the resource's state as ``ha-manager status`` shows it, or ``?`` if the HA files were not read."""
     if view.manager is None or view.resources is None:
         return "?"
     if resource is None:
         return "deleting"
-    wanted = _requested(resource)
-    if wanted == "ignored":
+    requested = _requested(resource)
+    if requested == "ignored":
         return "ignored"
     if view.manager.disarm and view.manager.disarm.mode == "ignore" and view.manager.disarm.state == "disarmed":
         return "ignore"
@@ -106,40 +106,40 @@ def _state(view: HaView, sid: str, resource: HaResource | None, service: Service
     if service is None:
         return "queued"
     if service.state == "stopped":
-        return {"started": "starting", "disabled": "disabled"}.get(wanted, "stopped")
+        return {"started": "starting", "disabled": "disabled"}.get(requested, "stopped")
     if service.state == "started":
         if not service.running:
             return "starting"
-        return "stopping" if wanted in ("stopped", "disabled") else "started"
-    if service.state == "error" and wanted == "disabled":
+        return "stopping" if requested in ("stopped", "disabled") else "started"
+    if service.state == "error" and requested == "disabled":
         return "clearing error flag"
     return service.state
 
 
 def _moving_seconds(facts: ClusterFacts) -> dict[tuple[str, int], float]:
-    """Return how long each migration that was seen has been running, by the node it runs on and the guest."""
+    """Return how long each migration has been running, by source node and VMID."""
     return {
-        (node.name, one.vmid): node.ha.clock - one.since
+        (node.name, migration.vmid): node.ha.clock - migration.since
         for node in facts.responding_nodes
         if node.ha and node.ha.moving.value
-        for one in node.ha.moving.value
+        for migration in node.ha.moving.value
     }
 
 
 def node_rows(view: HaView) -> tuple[HaNodeRow, ...]:
     """Return one row per node."""
-    here: Counter[str] = Counter(service.node for service in view.services.values())
+    totals: Counter[str] = Counter(service.node for service in view.services.values())
     active = _active_services(view)
-    return tuple(_node(view, agent, here[agent.name], active[agent.name]) for agent in view.agents)
+    return tuple(_node(view, lrm, totals[lrm.name], active[lrm.name]) for lrm in view.agents)
 
 
 def _active_services(view: HaView) -> Counter[str]:
-    """Return how many active guests each node has, those on their way to it included."""
-    found: Counter[str] = Counter()
+    """Count the active resources on each node, including those that are moving to it."""
+    counts: Counter[str] = Counter()
     for service in view.services.values():
         if service.state not in _RESTS:
-            found.update({node for node in (service.node, service.target) if node})
-    return found
+            counts.update({node for node in (service.node, service.target) if node})
+    return counts
 
 
 def _node(view: HaView, agent: Agent, services: int, active: int) -> HaNodeRow:
@@ -163,7 +163,7 @@ def _node(view: HaView, agent: Agent, services: int, active: int) -> HaNodeRow:
 
 
 def _agent_word(agent: Agent, active: int) -> str | None:
-    """Return what an agent does, in the words of ``ha-manager status`` but ``silent`` for a report that is too old."""
+    """Return the LRM's state as ``ha-manager status`` shows it, except that an outdated status is ``silent``."""
     status, age = agent.status, agent.age
     if status is None or age is None:
         return None
@@ -177,7 +177,7 @@ def _agent_word(agent: Agent, active: int) -> str | None:
 
 
 def _maintenance(view: HaView, agent: Agent, active: int) -> Maintenance | None:
-    """Return how far a node is in its maintenance; a watchdog that was not seen proves no end."""
+    """Return the stage of the node's maintenance. A node whose watchdog state is unknown does not count as drained."""
     if view.manager is None:
         return None
     status = agent.status
@@ -195,19 +195,19 @@ def rule_rows(judged: Iterable[Judged]) -> tuple[HaRuleRow, ...]:
     """Return the rules, in the order of their file."""
     return tuple(
         HaRuleRow(
-            name=one.constraint.name,
-            kind=one.constraint.kind,
-            type=one.constraint.type,
-            affinity=one.constraint.affinity,
-            strict=one.constraint.strict if one.constraint.kind is RuleKind.NODE_AFFINITY else None,
-            nodes=one.constraint.nodes,
-            resources=one.constraint.resources,
-            verdict=one.verdict,
-            reasons=one.reasons,
-            comment=one.constraint.comment,
+            name=evaluation.constraint.name,
+            kind=evaluation.constraint.kind,
+            type=evaluation.constraint.type,
+            affinity=evaluation.constraint.affinity,
+            strict=evaluation.constraint.strict if evaluation.constraint.kind is RuleKind.NODE_AFFINITY else None,
+            nodes=evaluation.constraint.nodes,
+            resources=evaluation.constraint.resources,
+            verdict=evaluation.verdict,
+            reasons=evaluation.reasons,
+            comment=evaluation.constraint.comment,
         )
-        for one in judged
-        if one.constraint.kind is not RuleKind.GROUP
+        for evaluation in judged
+        if evaluation.constraint.kind is not RuleKind.GROUP
     )
 
 
@@ -215,22 +215,22 @@ def group_rows(judged: Iterable[Judged]) -> tuple[HaGroupRow, ...]:
     """Return the groups, in the order of their file."""
     return tuple(
         HaGroupRow(
-            name=one.constraint.name,
-            nodes=one.constraint.nodes,
-            restricted=one.constraint.strict,
-            nofailback=one.constraint.failback is False,
-            resources=one.constraint.resources,
-            verdict=one.verdict,
-            reasons=one.reasons,
-            comment=one.constraint.comment,
+            name=evaluation.constraint.name,
+            nodes=evaluation.constraint.nodes,
+            restricted=evaluation.constraint.strict,
+            nofailback=evaluation.constraint.failback is False,
+            resources=evaluation.constraint.resources,
+            verdict=evaluation.verdict,
+            reasons=evaluation.reasons,
+            comment=evaluation.constraint.comment,
         )
-        for one in judged
-        if one.constraint.kind is RuleKind.GROUP
+        for evaluation in judged
+        if evaluation.constraint.kind is RuleKind.GROUP
     )
 
 
 def manager_row(view: HaView) -> HaManagerRow:
-    """Return the manager, as the speaking node's copy has it."""
+    """Return the row for the CRM master."""
     files = view.files
     return HaManagerRow(
         node=view.manager.master_node if view.manager else None,
@@ -244,7 +244,7 @@ def manager_row(view: HaView) -> HaManagerRow:
 
 
 def manager_state(view: HaView) -> ManagerState:
-    """Return what the manager does, by its last sign of life."""
+    """Return the state of the CRM master, judged by its last status update."""
     if view.manager is None:
         return ManagerState.UNKNOWN
     if view.manager.master_node is None or view.manager_age is None:
@@ -255,7 +255,7 @@ def manager_state(view: HaView) -> ManagerState:
 
 
 def _ha_state(view: HaView) -> HaState:
-    """Return what HA as a whole does."""
+    """Return the overall state of HA."""
     manager = view.manager
     if manager is None or view.resources is None:
         return HaState.UNKNOWN
@@ -265,11 +265,11 @@ def _ha_state(view: HaView) -> HaState:
         return HaState.ARMED
     if manager.master_node is None:
         return HaState.NEVER_USED
-    return HaState.ARMED if any(agent.watchdog and agent.watchdog.armed for agent in view.agents) else HaState.IDLE
+    return HaState.ARMED if any(lrm.watchdog and lrm.watchdog.armed for lrm in view.agents) else HaState.IDLE
 
 
 def summary(view: HaView, services: Sequence[HaServiceRow]) -> HaSummary:
-    """Return HA in one line."""
+    """Return the one-line summary of HA."""
     manager = manager_row(view)
     known = view.manager is not None and view.resources is not None
     counts = Counter(row.state for row in services).most_common()
@@ -286,5 +286,9 @@ def summary(view: HaView, services: Sequence[HaServiceRow]) -> HaSummary:
 
 
 def active_on(view: HaView, node: str) -> tuple[ServiceStatus, ...]:
-    """Return the active guests that a node has, those on their way to it included: what its maintenance waits for."""
-    return tuple(one for one in view.services.values() if one.state not in _RESTS and node in (one.node, one.target))
+    """Return the active resources that are on *node* or moving to it. Maintenance waits until there are none."""
+    return tuple(
+        service
+        for service in view.services.values()
+        if service.state not in _RESTS and node in (service.node, service.target)
+    )

@@ -1,4 +1,4 @@
-"""Findings about HA's rules and groups, about copies of the configuration that differ, and files that say nothing."""
+"""Findings about HA rules and groups, and about HA files that differ between nodes or cannot be read."""
 
 from __future__ import annotations
 
@@ -33,36 +33,36 @@ from pvefleet.ha.ha_placement import Judged
 
 
 def rule_findings(view: HaView, judged: Sequence[Judged], members: Membership) -> Iterator[Finding]:
-    """Yield what is wrong with single rules and groups."""
+    """Yield the findings about individual rules and groups."""
     known = {peer.name for peer in members.peers}
-    for one in judged:
-        word, name = "group" if one.constraint.kind is RuleKind.GROUP else "rule", one.constraint.name
-        if one.verdict is Verdict.VIOLATED:
-            yield RULE_VIOLATED.finding(name, f"HA {word} {name} is violated", one.reasons)
-        if one.conflicts:
+    for evaluation in judged:
+        noun, name = "group" if evaluation.constraint.kind is RuleKind.GROUP else "rule", evaluation.constraint.name
+        if evaluation.verdict is Verdict.VIOLATED:
+            yield RULE_VIOLATED.finding(name, f"HA {noun} {name} is violated", evaluation.reasons)
+        if evaluation.conflicts:
             yield RULE_NOT_FOLLOWED.finding(
-                name, f"the CRM ignores HA rule {name} because of a conflict", one.conflicts
+                name, f"the CRM ignores HA rule {name} because of a conflict", evaluation.conflicts
             )
-        strange = [node.node for node in one.constraint.nodes if known and node.node not in known]
-        if strange:
-            message = f"HA {word} {name} lists nodes that are not in the cluster: {', '.join(strange)}"
-            change = _without(one.constraint, strange)
+        unknown_nodes = [node.node for node in evaluation.constraint.nodes if known and node.node not in known]
+        if unknown_nodes:
+            message = f"HA {noun} {name} lists nodes that are not in the cluster: {', '.join(unknown_nodes)}"
+            change = _without(evaluation.constraint, unknown_nodes)
             yield RULE_NAMES_UNKNOWN_NODE.finding(name, message, node=view.speaker, change=change)
-        if one.constraint.kind is not RuleKind.GROUP and view.resources is not None:
-            unmanaged = [sid for sid in one.constraint.resources if sid not in view.resources]
+        if evaluation.constraint.kind is not RuleKind.GROUP and view.resources is not None:
+            unmanaged = [sid for sid in evaluation.constraint.resources if sid not in view.resources]
             if unmanaged:
                 message = f"HA rule {name} lists guests that are not HA resources: {', '.join(unmanaged[:5])}"
                 yield RULE_NAMES_GUEST_OUTSIDE_HA.finding(
                     name, message, unmanaged, node=view.speaker, guest=unmanaged[0]
                 )
-        if _closed(view, one):
-            nodes = [f"{node} is not available" for node in sorted(one.constraint.wanted(view.nodes))]
-            message = f"none of the nodes that the strict HA {word} {name} allows is available"
+        if _closed(view, evaluation):
+            nodes = [f"{node} is not available" for node in sorted(evaluation.constraint.wanted(view.nodes))]
+            message = f"none of the nodes that the strict HA {noun} {name} allows is available"
             yield RULE_WITHOUT_NODE.finding(name, message, nodes)
 
 
 def _without(rule: Constraint, strange: Collection[str]) -> tuple[str, ...]:
-    """Return the command that takes nodes out of a rule or group; where none would be left, that goes."""
+    """Return the command that removes nodes from a rule or group, or deletes it if no node would remain."""
     group = rule.kind is RuleKind.GROUP
     staying = [
         f"{node.node}:{node.priority}" if node.priority else node.node
@@ -84,7 +84,7 @@ def _closed(view: HaView, one: Judged) -> bool:
 
 
 def group_findings(view: HaView, subject: str) -> Iterator[Finding]:
-    """Yield groups beside rules, groups that should be rules by now, and groups that are missing."""
+    """Yield findings for a mix of groups and rules, unmigrated groups, rules on Proxmox VE 8, and missing groups."""
     groups, rules = view.groups or {}, view.rules or ()
     if groups and rules:
         message = f"the cluster has both {count(len(groups), 'HA group')} and {count(len(rules), 'HA rule')}"
@@ -110,24 +110,24 @@ def group_findings(view: HaView, subject: str) -> Iterator[Finding]:
 def _holding_up(view: HaView) -> list[str]:
     evidence = [f"{node} is {state}" for node, state in view.node_states.items() if state != "online"]
     evidence += [
-        f"the LRM on {agent.name} is in {agent.status.mode} mode"
-        for agent in view.agents
-        if agent.status and agent.status.mode != "active"
+        f"the LRM on {lrm.name} is in {lrm.status.mode} mode"
+        for lrm in view.agents
+        if lrm.status and lrm.status.mode != "active"
     ]
     return evidence
 
 
 def copy_findings(facts: ClusterFacts, view: HaView) -> Iterator[Finding]:
-    """Yield nodes whose copy of the HA configuration is another than the speaker's, and a file nobody needs."""
+    """Yield findings for nodes whose HA files differ from the copy in *view*, and for an unused fence.cfg."""
     if view.files is None:
         return
-    speaks = dict(view.files.digests)
+    reference = dict(view.files.digests)
     for node in facts.responding_nodes:
         files = node.ha.files.value if node.ha else None
         if files is None or node.name == view.speaker:
             continue
-        theirs = dict(files.digests)
-        different = [name for name in sorted({*speaks, *theirs}) if speaks.get(name) != theirs.get(name)]
+        digests = dict(files.digests)
+        different = [name for name in sorted({*reference, *digests}) if reference.get(name) != digests.get(name)]
         if different:
             message = f"the HA configuration on {node.name} differs from that on {view.speaker}"
             yield HA_CONFIGURATIONS_DIFFER.finding(node.name, message, [f"/etc/pve/ha/{name}" for name in different])
@@ -137,7 +137,7 @@ def copy_findings(facts: ClusterFacts, view: HaView) -> Iterator[Finding]:
 
 
 def source_findings(facts: ClusterFacts, view: HaView) -> Iterator[Finding]:
-    """Yield what could not be read or understood. All nodes hold the same files: the speaker's are told of once."""
+    """Yield findings for HA sources that could not be read or parsed. Shared files are reported for one node only."""
     for node in facts.responding_nodes:
         if node.ha is not None:
             yield from unanswered(node, _observations(node.ha, speaks=node.name == view.speaker))

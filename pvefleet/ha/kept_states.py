@@ -1,7 +1,7 @@
-"""Guests that HA ignores while its services are stopped: the older way to ``disarm-ha ignore``.
+"""Set all HA resources to ``ignored`` while the HA services are stopped. Emulates ``disarm-ha ignore``.
 
-``qm`` and ``pct`` hand everything about a guest under HA to a manager that does not run; of an ignored one they see to
-it themselves. What HA is to do with each is kept in a file of the cluster, which outlives a run and a power cut.
+``qm`` and ``pct`` pass every request for an HA resource to the CRM, which is not running then, but they handle an
+ignored guest themselves. The requested states are saved in a file in /etc/pve, which survives a run and a power cut.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pvefleet.engine.procedure import Command
 from pvefleet.facts.cluster_facts import ClusterFacts
 
 _SECONDS = 600.0
-"""``ha-manager`` takes a second for each guest."""
+"""The timeout for all resources together. ``ha-manager`` takes about a second for each."""
 
 _HEAD = f"""\
 set -u
@@ -26,17 +26,17 @@ states() {{
 }}
 kept={KEPT_STATES}
 """
-"""The kept file has a line for each guest, such as ``vm:100 started``."""
+"""The shared start of both scripts. The file of saved states has one line per resource, such as ``vm:100 started``."""
 
 _IGNORE = f"""\
 {_HEAD}\
-# Written before anything is changed. What an earlier attempt has kept of those that are ignored by now stays.
+# Save the states before changing any. Keep what an earlier attempt saved for resources that are now ignored.
 {{ states | grep -v ' ignored$'; [ ! -e "$kept" ] || cat "$kept"; }} | awk '!seen[$1]++' >"$kept.new" || exit 1
 mv -T "$kept.new" "$kept" || exit 1
 while read -r sid state; do
   ha-manager set "$sid" --state ignored </dev/null
 done <"$kept"
-# The manager has to forget where they are, or it looks for them there later.
+# Wait until the CRM drops the resources, or it would later expect them on their old nodes.
 for second in $(seq 40); do
   cut -d ' ' -f 1 "$kept" | grep -qFf - manager_status || break
   sleep 1
@@ -49,7 +49,7 @@ _PUT_BACK = f"""\
 now=$(states)
 failed=
 while read -r sid state; do
-  # What somebody has changed since is left alone.
+  # Skip a resource whose state the operator has changed since.
   printf '%s\\n' "$now" | grep -qxF "$sid ignored" || continue
   ha-manager set "$sid" --state "$state" </dev/null || failed=yes
 done <"$kept"
@@ -58,24 +58,24 @@ done <"$kept"
 
 
 def ignore(through: str) -> Command:
-    """Return what has HA ignore every guest, by the ``ha-manager`` of one node."""
+    """Return the command that saves the requested states and sets every resource to ``ignored``, run on *through*."""
     line = "ha-manager set SID --state ignored (for each HA resource)"
     return Command(through, ("/bin/sh", "-c", _IGNORE, "pvefleet-ignore"), _SECONDS, note=line)
 
 
 def put_back(through: str) -> Command:
-    """Return what gives them back to HA as they were; it does nothing where there is nothing to put back."""
+    """Return the command that restores the saved requested states. It does nothing if none were saved."""
     line = "ha-manager set SID --state PREVIOUS_STATE (for each resource that was temporarily set to ignored)"
     return Command(through, ("/bin/sh", "-c", _PUT_BACK, "pvefleet-states"), _SECONDS, note=line)
 
 
 def are_kept(view: HaView) -> bool:
-    """Is there anything to put back?"""
+    """Return whether there are saved states to restore."""
     return view.files is not None and KEPT_STATES in view.files.present
 
 
 def all_put_back(facts: ClusterFacts) -> Verdict:
-    """Does HA look after every guest again that it ignored for the time?"""
+    """Check that the saved requested states have been restored."""
     view = ha_view(facts, membership(facts))
     if view.files is None:
         return unmet("the HA configuration (/etc/pve/ha) could not be read on any node")
@@ -83,10 +83,12 @@ def all_put_back(facts: ClusterFacts) -> Verdict:
 
 
 def all_ignored(facts: ClusterFacts) -> Verdict:
-    """Does HA ignore every guest? One in error takes no order."""
+    """Check that every resource is set to ``ignored``, except those in state ``error``, which reject the change."""
     view = ha_view(facts, membership(facts))
     if view.resources is None:
         return unmet("the HA resource configuration could not be read")
-    given_up = {one.sid for one in view.services.values() if one.state == "error"}
-    left = next((sid for sid, one in view.resources.items() if one.state != "ignored" and sid not in given_up), None)
-    return unmet(f"HA resource {left} is not set to ignored yet") if left else MET
+    in_error = {service.sid for service in view.services.values() if service.state == "error"}
+    pending = next(
+        (sid for sid, resource in view.resources.items() if resource.state != "ignored" and sid not in in_error), None
+    )
+    return unmet(f"HA resource {pending} is not set to ignored yet") if pending else MET

@@ -1,4 +1,4 @@
-"""``ha.add-group``, ``ha.set-group`` and ``ha.remove-group``: where guests may be, up to Proxmox VE 8."""
+"""``ha.add-group``, ``ha.set-group`` and ``ha.remove-group``: HA groups, which place guests up to Proxmox VE 8."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ from pvefleet.ha.rule_settings import RuleSettings, groups, require_groups, with
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on.
+    """The group and resource settings on which the plan depends.
 
     Attributes:
-        through: the node whose ``ha-manager`` is asked.
-        before, after: the group as it is, and as it is to be; None: there is none.
-        guests: those that come to it or leave it.
+        through: the node on which ``ha-manager`` runs.
+        before, after: the group's current and new settings; None if the group does not exist.
+        guests: the resources that join or leave the group.
         promises: the final state of the guests that HA moves because of the change.
     """
 
@@ -44,7 +44,7 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class _ManageGroup(Procedure[Premise]):
-    """A change of the one group that is called so, and of who is in it."""
+    """The base class of procedures that change one HA group and its members."""
 
     reads: ClassVar[frozenset[Section]] = READS
     premise_type: ClassVar[type[Premise]] = Premise
@@ -54,34 +54,34 @@ class _ManageGroup(Procedure[Premise]):
     def after(
         self, facts: ClusterFacts, ha: HaView, before: RuleSettings | None, members: Collection[str]
     ) -> tuple[RuleSettings | None, Collection[str]]:
-        """Return what is to be set for the group, None for none, and its guests. Raises where that cannot be."""
+        """Return the group's new settings (None to remove it) and its members. Raise if the change is invalid."""
         raise NotImplementedError
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield the guests that HA has given up, and the groups that lose one."""
+        """Yield findings for resources in state ``error``, groups that lose a member, and moves that would fail."""
         ha, premise = self._change(facts)
-        for one in premise.guests:
-            service = ha.services.get(one.sid)
+        for guest in premise.guests:
+            service = ha.services.get(guest.sid)
             if service and service.state == "error":
-                message = f"cannot change HA resource {one.sid}: it is in error state"
-                yield HA_GUEST_IN_ERROR.finding(one.sid, message, guest=one.sid[3:])
-            old = _group_of(one.before)
+                message = f"cannot change HA resource {guest.sid}: it is in error state"
+                yield HA_GUEST_IN_ERROR.finding(guest.sid, message, guest=guest.sid[3:])
+            old = _group_of(guest.before)
             if old not in ("", self.group):
-                message = f"{one.sid} will leave HA group {old}, because a resource can be in only one group"
+                message = f"{guest.sid} will leave HA group {old}, because a resource can be in only one group"
                 yield RULE_LOSES_GUEST.finding(old, message)
         yield from estimate.move_findings(facts, *self._views(facts))
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return the group as it is and is to be, and the guests for which that changes something."""
+        """Record the group's current and new settings, and the resources that the change affects."""
         return replace(self._change(facts)[1], promises=rule_moves.promises_of(facts, self.guest_moves(facts)))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield a step for the group and one for its guests, who cannot be in one that is not there."""
+        """Yield a step for the group and one for its members, ordered so that no resource refers to a missing group."""
         steps = []
         if premise.before != premise.after:
             steps.append(rule_steps.change(self.group, premise.before, premise.after, through=premise.through))
         if premise.guests:
-            names = ", ".join(one.shown for one in premise.guests)
+            names = ", ".join(guest.shown for guest in premise.guests)
             title = f"update the members of HA group {self.group}: {names}"
             steps.append(
                 guest_steps.change(premise.guests, through=premise.through, id=f"members/{self.group}", title=title)
@@ -97,13 +97,13 @@ class _ManageGroup(Procedure[Premise]):
         return impact.of_moves(facts, self.guest_moves(facts))
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
-        """Return the guests that HA would move because of it."""
+        """Return the guests that HA would move because of the change."""
         return estimate.moves(facts, *self._views(facts))
 
     def _views(self, facts: ClusterFacts) -> tuple[HaView, HaView]:
-        """Return HA before and after the change."""
+        """Return the HA model before and after the change."""
         ha, premise = self._change(facts)
-        members = {one.sid: _group_of(one.after) for one in premise.guests}
+        members = {guest.sid: _group_of(guest.after) for guest in premise.guests}
         return ha, with_group(facts, ha, self.group, premise.after, members)
 
     def _change(self, facts: ClusterFacts) -> tuple[HaView, Premise]:
@@ -111,7 +111,7 @@ class _ManageGroup(Procedure[Premise]):
         require_groups(ha, self.group)
         before = groups(ha).get(self.group)
         resources = ha.resources or {}
-        members = frozenset(sid for sid, one in resources.items() if one.group == self.group)
+        members = frozenset(sid for sid, resource in resources.items() if resource.group == self.group)
         after, wanted = self.after(facts, ha, before, members)
         changed = sorted(members.symmetric_difference(wanted))
         guests = tuple(_moved(sid, settings_of(resources[sid]), self.group if sid in wanted else "") for sid in changed)
@@ -130,7 +130,7 @@ def _moved(sid: str, before: HaSettings, group: str) -> HaGuest:
 
 @dataclass(frozen=True, slots=True)
 class AddGroup(_ManageGroup):
-    """Make a group."""
+    """Create an HA group."""
 
     name: ClassVar[str] = "ha.add-group"
 
@@ -138,13 +138,12 @@ class AddGroup(_ManageGroup):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"create HA group {self.group}"
 
     def after(
         self, facts: ClusterFacts, ha: HaView, before: RuleSettings | None, members: Collection[str]
     ) -> tuple[RuleSettings | None, Collection[str]]:
-        """Return the new group; one of this name that is there already has to be just so."""
+        """Return the new group. If a group of this name exists, it must have the same settings."""
         after = wished_group(facts, self.wish, None)
         if before not in (None, after):
             hint = f"to change the group, use: {PROGRAM} ha.set-group {self.group}"
@@ -154,7 +153,7 @@ class AddGroup(_ManageGroup):
 
 @dataclass(frozen=True, slots=True)
 class SetGroup(_ManageGroup):
-    """Change a group, or who is in it; what is not wished for stays."""
+    """Change an HA group or its members. Settings that are not requested stay unchanged."""
 
     name: ClassVar[str] = "ha.set-group"
 
@@ -162,26 +161,23 @@ class SetGroup(_ManageGroup):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"change HA group {self.group}"
 
     def after(
         self, facts: ClusterFacts, ha: HaView, before: RuleSettings | None, members: Collection[str]
     ) -> tuple[RuleSettings | None, Collection[str]]:
-        """Return the group with the changes."""
         _require(self.group, ha, before)
         return wished_group(facts, self.wish, before), wished_guests(facts, ha, self.wish, members)
 
 
 @dataclass(frozen=True, slots=True)
 class RemoveGroup(_ManageGroup):
-    """Remove a group; its guests stay under HA, and may be anywhere."""
+    """Remove an HA group. Its members remain HA resources and may then run on any node."""
 
     name: ClassVar[str] = "ha.remove-group"
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"remove HA group {self.group}"
 
     def after(
@@ -191,7 +187,6 @@ class RemoveGroup(_ManageGroup):
         before: RuleSettings | None,
         members: Collection[str],  # noqa: ARG002
     ) -> tuple[RuleSettings | None, Collection[str]]:
-        """Return none."""
         _require(self.group, ha, before)
         return None, ()
 

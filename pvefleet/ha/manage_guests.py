@@ -1,4 +1,4 @@
-"""``ha.add``, ``set``, ``enable``, ``disable`` and ``remove``: which guests HA looks after, and how."""
+"""``ha.add``, ``ha.set``, ``ha.enable``, ``ha.disable`` and ``ha.remove``: HA resources and their settings."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ _RUN_STATE = {GuestState.RUNNING: STARTED, GuestState.STOPPED: STOPPED}
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on: the node whose ``ha-manager`` is asked, the guests whose settings change, and rules."""
+    """The basis of the plan: the node on which ``ha-manager`` runs, and the resources and rules that change."""
 
     through: str
     guests: tuple[HaGuest, ...]
@@ -49,7 +49,7 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class _ManageGuests(Procedure[Premise]):
-    """A change of what HA does with guests; *guests* is a selector, as ``guest.list`` takes it."""
+    """The base class of procedures that change HA resources. *guests* is a selector, as for ``guest.list``."""
 
     reads: ClassVar[frozenset[Section]] = frozenset(
         {Section.QUORUM, Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG}
@@ -61,36 +61,35 @@ class _ManageGuests(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return self.title(f"guests {self.guests}")
 
     def summary_of(self, premise: Premise) -> str:
-        """Return the same with what the plan knows."""
-        return self.title(", ".join(one.shown for one in premise.guests)) if premise.guests else self.summary
+        """Return the summary with the affected resources instead of the selector."""
+        return self.title(", ".join(guest.shown for guest in premise.guests)) if premise.guests else self.summary
 
     def after(self, guest: Guest, before: HaSettings | None) -> HaSettings | None:
-        """Return what is to be set for a guest; None: it is to be none of HA's. Raises Refused where that cannot be."""
+        """Return the guest's new HA settings, or None to remove it from HA. Raise Refused if that is impossible."""
         raise NotImplementedError
 
     def title(self, names: str) -> str:
-        """Return what is done with the guests called so."""
+        """Describe the change for the guests called *names*."""
         raise NotImplementedError
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield which guests HA has given up, and which it would shut down."""
+        """Yield findings for resources in state ``error`` and for running guests that HA would shut down."""
         ha, changes = self._changes(facts)
-        for one in changes:
-            service = ha.services.get(one.sid)
-            if service and service.state == "error" and one.after and one.after.state != DISABLED:
-                message = f"cannot change HA resource {one.shown}: it is in error state"
-                yield HA_GUEST_IN_ERROR.finding(one.sid, message, guest=one.sid[3:])
+        for pending in changes:
+            service = ha.services.get(pending.sid)
+            if service and service.state == "error" and pending.after and pending.after.state != DISABLED:
+                message = f"cannot change HA resource {pending.shown}: it is in error state"
+                yield HA_GUEST_IN_ERROR.finding(pending.sid, message, guest=pending.sid[3:])
         stopping = {change.sid for change in changes if change.after and change.after.state in (STOPPED, DISABLED)}
         running = [guest for guest in self._chosen(facts) if guest.state is GuestState.RUNNING]
         if shut_down := [guest for guest in running if f"{_kind(guest)}:{guest.vmid}" in stopping]:
             yield shutdown_finding(facts.cluster or "cluster", shut_down)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return the guests that are not yet as wanted."""
+        """Record the guests whose settings differ from the requested ones."""
         ha, changes = self._changes(facts)
         return Premise(guest_steps.writer(facts, ha), changes, promises=tuple(self._promises(facts, changes)))
 
@@ -123,7 +122,7 @@ class _ManageGuests(Procedure[Premise]):
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield the change and its verification, or nothing if all guests have the wanted settings."""
         if premise.guests:
-            names = ", ".join(one.shown for one in premise.guests)
+            names = ", ".join(guest.shown for guest in premise.guests)
             step = guest_steps.change(premise.guests, through=premise.through, id=self.name, title=self.title(names))
             step = guest_state.with_ha_error_details(step, premise.promises)
             yield Lane((replace(step, atomic=True), *guest_state.verification_step(premise.promises)))
@@ -151,7 +150,7 @@ class _ManageGuests(Procedure[Premise]):
             if after != before:
                 changes.append(HaGuest(sid, f"{sid} {guest.name or ''}".rstrip(), before, after))
         if ha.all_know_rules is False and any(
-            one.after and _failback(one.before) != _failback(one.after) for one in changes
+            change.after and _failback(change.before) != _failback(change.after) for change in changes
         ):
             hint = f"set it on the group: {PROGRAM} ha.set-group GROUP --failback no"
             raise Refused("Proxmox VE 8 supports failback only for HA groups, not for single resources", hint=hint)
@@ -167,7 +166,7 @@ def _kind(guest: Guest) -> str:
 
 
 def _run_state(guest: Guest) -> str:
-    """Return the state that leaves the guest as it is: none is powered on or off by being put under HA."""
+    """Return the requested state that matches the guest's power state, so that HA neither starts nor stops it."""
     if guest.state not in _RUN_STATE:
         hint = "choose the requested HA state with --state"
         raise Refused(f"it is unknown whether guest {guest.vmid} is running", hint=hint)
@@ -175,7 +174,7 @@ def _run_state(guest: Guest) -> str:
 
 
 def _with(before: HaSettings, state: str, options: Sequence[tuple[str, str]]) -> HaSettings:
-    """Return settings with a *state*, unless that is empty, and *options*; an empty value takes one away."""
+    """Return *before* with *state*, unless that is empty, and with *options*. An empty value deletes an option."""
     merged = {name: value for name, value in (dict(before.options) | dict(options)).items() if value}
     kept = {name: value for name, value in merged.items() if value != DEFAULTS.get(name)}
     return HaSettings(state or before.state, tuple(sorted(kept.items())))
@@ -183,11 +182,11 @@ def _with(before: HaSettings, state: str, options: Sequence[tuple[str, str]]) ->
 
 @dataclass(frozen=True, slots=True)
 class AddGuests(_ManageGuests):
-    """Put guests under HA.
+    """Add guests to HA.
 
     Attributes:
-        state: what HA is to do with them; empty: each goes on as it is.
-        options: what else is set.
+        state: the requested state. If it is empty, each guest keeps its current power state.
+        options: the other options to set.
     """
 
     name: ClassVar[str] = "ha.add"
@@ -196,11 +195,10 @@ class AddGuests(_ManageGuests):
     options: tuple[tuple[str, str], ...] = ()
 
     def title(self, names: str) -> str:
-        """Return what is done."""
         return f"add {names} to HA"
 
     def after(self, guest: Guest, before: HaSettings | None) -> HaSettings | None:
-        """Return the settings; one that is under HA keeps its own."""
+        """Return the new settings. A guest that is already an HA resource keeps its settings."""
         if before is not None:
             return before
         if guest.conf is not None and guest.conf.get("template") == "1":
@@ -208,25 +206,25 @@ class AddGuests(_ManageGuests):
         return _with(HaSettings(""), self.state or _run_state(guest), self.options)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield also what keeps guests from being started on another node."""
+        """Also yield a finding for each guest that HA could not start on another node."""
         yield from _ManageGuests.findings(self, facts)
-        new = {one.sid for one in self._changes(facts)[1]}
+        new = {change.sid for change in self._changes(facts)[1]}
         storages = view(facts).storages
         for guest in self._chosen(facts):
             if f"{_kind(guest)}:{guest.vmid}" not in new or guest.conf is None or storages is None:
                 continue
-            wants = needs(guest.vmid, guest.type, guest.conf, storages)
-            alone = [*wants.bound, *wants.devices]
-            if wants.disks and not jobs_of(facts, guest):
-                alone.append(f"it has {count(len(wants.disks), 'disk')} on local ZFS and no replication job")
-            if alone:
-                message = f"HA could not start guest {guest.vmid} on another node: {alone[0]}"
-                yield GUEST_BOUND_TO_ITS_NODE.finding(str(guest.vmid), message, alone[1:])
+            requirements = needs(guest.vmid, guest.type, guest.conf, storages)
+            blockers = [*requirements.bound, *requirements.devices]
+            if requirements.disks and not jobs_of(facts, guest):
+                blockers.append(f"it has {count(len(requirements.disks), 'disk')} on local ZFS and no replication job")
+            if blockers:
+                message = f"HA could not start guest {guest.vmid} on another node: {blockers[0]}"
+                yield GUEST_BOUND_TO_ITS_NODE.finding(str(guest.vmid), message, blockers[1:])
 
 
 @dataclass(frozen=True, slots=True)
 class SetGuests(_ManageGuests):
-    """Change what HA does with guests; an empty *state*, and options that are not named, stay as they are."""
+    """Change the settings of HA resources. An empty *state* and options that are not listed stay unchanged."""
 
     name: ClassVar[str] = "ha.set"
 
@@ -234,13 +232,11 @@ class SetGuests(_ManageGuests):
     options: tuple[tuple[str, str], ...] = ()
 
     def title(self, names: str) -> str:
-        """Return what is done."""
         wanted = [f"state {self.state}"] if self.state else []
         wanted += [f"{name} {value or '(default)'}" for name, value in self.options]
         return f"change the HA settings of {names}: {', '.join(wanted)}"
 
     def after(self, guest: Guest, before: HaSettings | None) -> HaSettings | None:
-        """Return the settings with the changes."""
         if before is None:
             raise not_an_ha_resource(guest.vmid)
         return _with(before, self.state, self.options)
@@ -261,22 +257,20 @@ class SetGuests(_ManageGuests):
 
 @dataclass(frozen=True, slots=True)
 class DisableGuests(_ManageGuests):
-    """Have HA keep its hands off guests: they go on as they are, and keep their options and rules."""
+    """Set HA resources to ``ignored``. The guests keep their power state, options and rules."""
 
     name: ClassVar[str] = "ha.disable"
     depends_on: ClassVar[tuple[str, ...]] = ("guest_processes",)
 
     @property
     def afterwards(self) -> tuple[str, ...]:
-        """It stays so until it is taken back."""
+        """The reminder that the resources stay ignored until they are enabled again."""
         return (f"HA does not restart or recover these guests until you run: {PROGRAM} ha.enable {self.guests}",)
 
     def title(self, names: str) -> str:
-        """Return what is done."""
         return f"set the HA state of {names} to ignored"
 
     def after(self, guest: Guest, before: HaSettings | None) -> HaSettings | None:
-        """Return the settings with the guest ignored."""
         if before is None:
             raise UsageError(f"guest {guest.vmid} is not an HA resource, so there is nothing to disable")
         return replace(before, state=IGNORED)
@@ -284,17 +278,16 @@ class DisableGuests(_ManageGuests):
 
 @dataclass(frozen=True, slots=True)
 class EnableGuests(_ManageGuests):
-    """Have HA look again after guests that it ignores: running ones stay on, and stopped ones off."""
+    """Resume HA management of ignored resources. Running guests keep running, and stopped guests stay stopped."""
 
     name: ClassVar[str] = "ha.enable"
     depends_on: ClassVar[tuple[str, ...]] = ("guest_processes",)
 
     def title(self, names: str) -> str:
-        """Return what is done."""
         return f"resume HA management of {names}"
 
     def after(self, guest: Guest, before: HaSettings | None) -> HaSettings | None:
-        """Return the settings with the guest's present run state."""
+        """Return the settings with the guest's current power state as the requested state."""
         if before is None:
             raise not_an_ha_resource(guest.vmid)
         return replace(before, state=_run_state(guest)) if before.state == IGNORED else before
@@ -302,24 +295,22 @@ class EnableGuests(_ManageGuests):
 
 @dataclass(frozen=True, slots=True)
 class RemoveGuests(_ManageGuests):
-    """Take guests out of HA, and out of the rules that name them: they go on as they are."""
+    """Remove guests from HA and from the rules that list them. The guests keep their power state."""
 
     name: ClassVar[str] = "ha.remove"
 
     def title(self, names: str) -> str:
-        """Return what is done."""
         return f"remove {names} from HA"
 
     def after(self, guest: Guest, before: HaSettings | None) -> HaSettings | None:  # noqa: ARG002
-        """Return none."""
         return None
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what becomes of the rules that name them."""
+        """Also yield a finding for each rule that lists one of the guests."""
         yield from _ManageGuests.findings(self, facts)
         ha, changes = self._changes(facts)
-        changed = {one.name: one.after for one in self._rules(facts)}
-        for rule, members in guest_steps.rules_with(ha, (one.sid for one in changes)).items():
+        changed = {rule_change.name: rule_change.after for rule_change in self._rules(facts)}
+        for rule, members in guest_steps.rules_with(ha, (change.sid for change in changes)).items():
             names = ", ".join(members)
             message = f"{names} will be removed from HA rule {rule}"
             if rule not in changed:
@@ -329,18 +320,18 @@ class RemoveGuests(_ManageGuests):
             yield RULE_LOSES_GUEST.finding(rule, message)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return also the rules that name them."""
+        """Also record the changes to the rules that list the guests."""
         return replace(_ManageGuests.premise(self, facts), rules=self._rules(facts))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the steps: ``ha-manager`` takes no change of a rule that names a guest which is not under HA."""
-        first = tuple(
-            rule_steps.change(one.name, one.before, one.after, through=premise.through, strange=one.strange)
-            for one in premise.rules
+        """Change the rules first, because ``ha-manager`` refuses to change a rule that lists a non-HA guest."""
+        rule_changes = tuple(
+            rule_steps.change(rule.name, rule.before, rule.after, through=premise.through, strange=rule.strange)
+            for rule in premise.rules
         )
         for lane in _ManageGuests.lanes(self, premise):
-            yield Lane((*first, *lane.steps))
+            yield Lane((*rule_changes, *lane.steps))
 
     def _rules(self, facts: ClusterFacts) -> tuple[RuleChange, ...]:
         ha, changes = self._changes(facts)
-        return rule_steps.without_guests(facts, ha, [one.sid for one in changes])
+        return rule_steps.without_guests(facts, ha, [change.sid for change in changes])

@@ -1,4 +1,4 @@
-"""``ha.add-rule``, ``ha.set-rule`` and ``ha.remove-rule``: where guests may be, and which together or apart."""
+"""``ha.add-rule``, ``ha.set-rule`` and ``ha.remove-rule``: node affinity and resource affinity rules."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ READS = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on.
+    """The rule settings on which the plan depends.
 
     Attributes:
-        through: the node whose ``ha-manager`` is asked.
-        before, after: the rule as it is, and as it is to be; None: there is none.
-        strange: guests in it that are not under HA.
+        through: the node on which ``ha-manager`` runs.
+        before, after: the rule's current and new settings; None if the rule does not exist.
+        strange: the guests in the rule that are not HA resources.
         promises: the final state of the guests that HA moves because of the change.
     """
 
@@ -51,7 +51,7 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class _ManageRule(Procedure[Premise]):
-    """A change of the one rule that is called so."""
+    """The base class of procedures that change one HA rule."""
 
     reads: ClassVar[frozenset[Section]] = READS
     premise_type: ClassVar[type[Premise]] = Premise
@@ -59,31 +59,31 @@ class _ManageRule(Procedure[Premise]):
     rule: str
 
     def after(self, facts: ClusterFacts, ha: HaView, before: RuleSettings | None) -> RuleSettings | None:
-        """Return what is to be set for the rule; None: there is to be none. Raises where that cannot be."""
+        """Return the rule's new settings, or None to remove it. Raise if the change is invalid."""
         raise NotImplementedError
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what the HA manager would make of it."""
+        """Yield findings for new conflicts, a strict rule without an available node, and moves that would fail."""
         ha, _, after = self._change(facts)
-        then = with_rules(facts, ha, {self.rule: after})
-        yield from conflict_findings(ha, then, self.rule if after else "")
+        changed = with_rules(facts, ha, {self.rule: after})
+        yield from conflict_findings(ha, changed, self.rule if after else "")
         yield from (
-            one
-            for one in rule_findings(then, judge(then), membership(facts))
-            if one.code == RULE_WITHOUT_NODE and one.subject == self.rule
+            finding
+            for finding in rule_findings(changed, judge(changed), membership(facts))
+            if finding.code == RULE_WITHOUT_NODE and finding.subject == self.rule
         )
-        yield from estimate.move_findings(facts, ha, then)
+        yield from estimate.move_findings(facts, ha, changed)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return the rule as it is, and as it is to be."""
+        """Record the rule's current and new settings."""
         ha, before, after = self._change(facts)
-        strange = tuple(sid for sid in (before.guests if before else ()) if sid not in (ha.resources or {}))
+        unmanaged = tuple(sid for sid in (before.guests if before else ()) if sid not in (ha.resources or {}))
         return Premise(
-            writer(facts, ha), before, after, strange, rule_moves.promises_of(facts, self.guest_moves(facts))
+            writer(facts, ha), before, after, unmanaged, rule_moves.promises_of(facts, self.guest_moves(facts))
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the one step; none where the rule is so already."""
+        """Yield the change and its verification; nothing if the rule already has the requested settings."""
         if premise.before != premise.after:
             step = rule_steps.change(
                 self.rule,
@@ -100,7 +100,7 @@ class _ManageRule(Procedure[Premise]):
         return impact.of_moves(facts, self.guest_moves(facts))
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
-        """Return the guests that HA would move because of it."""
+        """Return the guests that HA would move because of the change."""
         ha, _, after = self._change(facts)
         return estimate.moves(facts, ha, with_rules(facts, ha, {self.rule: after}))
 
@@ -112,31 +112,45 @@ class _ManageRule(Procedure[Premise]):
 
 
 def conflict_findings(now: HaView, then: HaView, rule: str = "") -> Iterator[Finding]:
-    """Yield the rules that the HA manager would begin to drop, and *rule* in any case: ``ha-manager`` refuses that."""
+    """Yield a finding if the CRM would drop any further rule, or *rule* at all. ``ha-manager`` refuses such changes."""
     _, before, _ = followed(now)
-    every, dropped, _ = followed(then)
-    new = [one for one in every if one.key in dropped and (one.key not in before or one.name == rule)]
-    if new:
-        names = shortened([one.name for one in new])
-        evidence = [f"{one.name}: {reason}" for one in new[:_MOST_RULES] for reason in dropped[one.key]]
-        ranked = [one for one in new if len({node.priority for node in one.nodes}) > 1 and one.name != rule]
-        evidence += [
-            f"give all nodes equal priority: {PROGRAM} ha.set-rule {one.name} "
-            f"--prefer {'/'.join(node.node for node in one.nodes)}"
-            for one in ranked[:_MOST_RULES]
+    all_rules, dropped, _ = followed(then)
+    conflicting = [
+        constraint
+        for constraint in all_rules
+        if constraint.key in dropped and (constraint.key not in before or constraint.name == rule)
+    ]
+    if conflicting:
+        names = shortened([constraint.name for constraint in conflicting])
+        evidence = [
+            f"{constraint.name}: {reason}"
+            for constraint in conflicting[:_MOST_RULES]
+            for reason in dropped[constraint.key]
         ]
-        message = f"the CRM would ignore HA {'rule' if len(new) == 1 else 'rules'} {names} because of a conflict"
-        yield RULE_WOULD_BE_DROPPED.finding(rule or new[0].name, message, evidence)
+        ranked = [
+            constraint
+            for constraint in conflicting
+            if len({node.priority for node in constraint.nodes}) > 1 and constraint.name != rule
+        ]
+        evidence += [
+            f"give all nodes equal priority: {PROGRAM} ha.set-rule {constraint.name} "
+            f"--prefer {'/'.join(node.node for node in constraint.nodes)}"
+            for constraint in ranked[:_MOST_RULES]
+        ]
+        message = (
+            f"the CRM would ignore HA {'rule' if len(conflicting) == 1 else 'rules'} {names} because of a conflict"
+        )
+        yield RULE_WOULD_BE_DROPPED.finding(rule or conflicting[0].name, message, evidence)
 
 
 @dataclass(frozen=True, slots=True)
 class _WriteRule(_ManageRule):
-    """A rule made, or changed."""
+    """The base class of procedures that create or change a rule."""
 
     wish: RuleWish
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield also that the order of nodes is of no account, where one was given."""
+        """Also yield a finding if the operator ranked the nodes but they must all get the same priority."""
         yield from _ManageRule.findings(self, facts)
         _, _, after = self._change(facts)
         if len(self.wish.prefer) > 1 and after and not any(priority for _, priority in after.nodes):
@@ -149,17 +163,16 @@ class _WriteRule(_ManageRule):
 
 @dataclass(frozen=True, slots=True)
 class AddRule(_WriteRule):
-    """Make a rule."""
+    """Create an HA rule."""
 
     name: ClassVar[str] = "ha.add-rule"
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"create HA rule {self.rule}"
 
     def after(self, facts: ClusterFacts, ha: HaView, before: RuleSettings | None) -> RuleSettings | None:
-        """Return the new rule; one of this name that is there already has to be just so."""
+        """Return the new rule. If a rule of this name exists, it must have the same settings."""
         after = wished_rule(facts, ha, self.rule, self.wish, None)
         if before not in (None, after):
             hint = f"to change the rule, use: {PROGRAM} ha.set-rule {self.rule}"
@@ -169,33 +182,29 @@ class AddRule(_WriteRule):
 
 @dataclass(frozen=True, slots=True)
 class SetRule(_WriteRule):
-    """Change a rule; what is not wished for stays."""
+    """Change an HA rule. Settings that are not requested stay unchanged."""
 
     name: ClassVar[str] = "ha.set-rule"
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"change HA rule {self.rule}"
 
     def after(self, facts: ClusterFacts, ha: HaView, before: RuleSettings | None) -> RuleSettings | None:
-        """Return the rule with the changes."""
         return wished_rule(facts, ha, self.rule, self.wish, _there(ha, self.rule, before))
 
 
 @dataclass(frozen=True, slots=True)
 class RemoveRule(_ManageRule):
-    """Remove a rule; its guests stay under HA."""
+    """Remove an HA rule. Its guests remain HA resources."""
 
     name: ClassVar[str] = "ha.remove-rule"
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"remove HA rule {self.rule}"
 
     def after(self, facts: ClusterFacts, ha: HaView, before: RuleSettings | None) -> RuleSettings | None:  # noqa: ARG002
-        """Return none."""
         _there(ha, self.rule, before)
         return None
 

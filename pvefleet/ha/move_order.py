@@ -1,4 +1,4 @@
-"""An order to HA that a guest moves: who goes along, who is in the way, and the step that gives it."""
+"""A request to HA to move a guest: the guests that move with it, those that block it, and the step that sends it."""
 
 from __future__ import annotations
 
@@ -26,20 +26,20 @@ from pvefleet.ha.ha_placement import judge
 MIGRATE, RELOCATE = "migrate", "relocate"
 _PATIENCE = 300.0
 _WITHIN = 4 * 3600.0
-"""A machine with much memory, or with local disks, takes its time."""
+"""Seconds. A VM with a lot of memory or with local disks can take hours to migrate."""
 _KINDS = {"qemu": "vm", "lxc": "ct"}
 
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on.
+    """The state of the resource on which the plan depends.
 
     Attributes:
-        through: the HA manager's node; empty where nothing is to be done.
-        along: guests that are kept together with it.
-        state: what HA wants of it.
-        home: what the cluster calls *source*.
-        stopped_along: the guests of *along* that HA keeps stopped. None in the journal of an older release, which
+        through: the master node; empty if there is nothing to do.
+        along: the resources that a rule keeps together with this one.
+        state: the resource's requested state.
+        home: the name of *source* in the cluster.
+        stopped_along: the resources in *along* that HA keeps stopped. None in the journal of an older release, which
             made no promise for *along*.
     """
 
@@ -53,7 +53,7 @@ class Premise:
     stopped_along: tuple[str, ...] | None = None
 
     def promises(self, node: str) -> tuple[GuestPromise, ...]:
-        """Return the state of each guest once the order has moved it to *node*."""
+        """Return the promised state of each guest after the move to *node*."""
         running = {self.sid: self.state == "started"}
         if self.stopped_along is not None:
             running |= {sid: sid not in self.stopped_along for sid in self.along}
@@ -62,23 +62,23 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class MoveOrder:
-    """One guest is to go to another node; *guest* is its number, its name, or what HA calls it."""
+    """A request to move one guest to another node. *guest* is its VMID, name or resource ID."""
 
     verb: str
     guest: str
     node: str
 
     def movers(self, facts: ClusterFacts) -> tuple[str, ...]:
-        """Return what HA calls the guest, and those that go along."""
+        """Return the guest's resource ID, followed by those of the guests that move with it."""
         view = ha_view(facts, membership(facts))
         sid = _sid(facts, view, self.guest)
         return (sid, *_along(_followed(view), sid))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield who goes along, who is in the way, and that HA takes no order, or would move the guest back."""
-        orders = ha_orders.takes_orders(facts)
-        if not orders.met:
-            yield HA_TAKES_NO_ORDERS.finding(facts.cluster or "cluster", orders.why)
+        """Yield findings for guests that move too or block the move, and if HA would drop or revert the move."""
+        verdict = ha_orders.takes_orders(facts)
+        if not verdict.met:
+            yield HA_TAKES_NO_ORDERS.finding(facts.cluster or "cluster", verdict.why)
         sid, *along = self.movers(facts)
         if along:
             message = f"HA also moves {', '.join(along)}, which a resource affinity rule keeps together with {sid}"
@@ -86,13 +86,16 @@ class MoveOrder:
         yield from self._against_rules(facts, {})
 
     def objection(self, facts: ClusterFacts, ordered: Mapping[str, str]) -> str:
-        """Return why nobody would choose this node for it; *ordered*: where others of HA's guests are to go."""
+        """Return why the node is not a suitable target, or an empty string.
+
+        *ordered* maps other HA resources to the nodes to which they are going to move.
+        """
         if self.node not in (ha_view(facts, membership(facts)).available or ()):
             return f"{self.node} is not available to HA"
         for other in self.movers(facts):
             if ordered.get(other, self.node) != self.node:
                 return f"the guest is kept together with {other}, which moves to {ordered[other]}"
-        return next((one.message for one in self._against_rules(facts, ordered)), "")
+        return next((finding.message for finding in self._against_rules(facts, ordered)), "")
 
     def _against_rules(self, facts: ClusterFacts, ordered: Mapping[str, str]) -> Iterator[Finding]:
         view = ha_view(facts, membership(facts))
@@ -101,16 +104,16 @@ class MoveOrder:
             if rule.kind is RuleKind.RESOURCE_AFFINITY:
                 for mover, other in _rivals(rule, (sid, *along)):
                     service = view.services.get(other)
-                    there = service is not None and self.node in (service.node, service.target)
-                    if there or ordered.get(other) == self.node:
-                        where = f"{'is on' if there else 'is moving to'} {self.node}"
+                    is_on_target = service is not None and self.node in (service.node, service.target)
+                    if is_on_target or ordered.get(other) == self.node:
+                        where = f"{'is on' if is_on_target else 'is moving to'} {self.node}"
                         message = f"HA rule {rule.name} keeps {mover} apart from {other}, which {where}"
                         yield GUEST_IN_THE_WAY.finding(other, message)
-            elif {sid, *along}.intersection(rule.resources) and (why := _returns(view, rule, sid, self.node)):
-                yield HA_WOULD_MOVE_IT_BACK.finding(sid, why, guest=self.guest)
+            elif {sid, *along}.intersection(rule.resources) and (reason := _returns(view, rule, sid, self.node)):
+                yield HA_WOULD_MOVE_IT_BACK.finding(sid, reason, guest=self.guest)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return where the guest is, and who is told."""
+        """Record the guest's current node and the node on which the command runs."""
         view = ha_view(facts, membership(facts))
         sid = _sid(facts, view, self.guest)
         service, resource = view.services.get(sid), (view.resources or {}).get(sid)
@@ -120,7 +123,7 @@ class MoveOrder:
             state = view.node_states.get(self.node, "unknown")
             raise Refused(f"cannot move {sid} to {self.node}: the node's HA state is {state}")
         through = "" if service.node == self.node else view.manager.master_node or ""
-        names = {one.name: one.pve_name for one in facts.nodes}
+        names = {node.name: node.pve_name for node in facts.nodes}
         stopped = {name for name, other in (view.resources or {}).items() if other.state in ("stopped", "disabled")}
         state = "stopped" if sid in stopped else "started"
         along, home = _along(_followed(view), sid), names.get(service.node, service.node)
@@ -128,7 +131,7 @@ class MoveOrder:
         return Premise(sid, service.node, through, names[self.node], along, state, home, stopped_along)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the one step; none where the guest is there already."""
+        """Yield the step that moves the guest; nothing if the guest is already on the target node."""
         if premise.through:
             step = self._step(premise, self.node, premise.pve_name)
             back = self._step(premise, premise.source, premise.home or premise.source)
@@ -136,12 +139,12 @@ class MoveOrder:
 
     def _step(self, premise: Premise, node: str, pve_name: str) -> Step:
         sids, promises = (premise.sid, *premise.along), premise.promises(node)
-        how = "running VMs migrate live, containers restart"
+        effect = "running VMs migrate live, containers restart"
         if self.verb == RELOCATE:
-            how = f"running guests are shut down and restarted ({shutdown_warning(sids)})"
+            effect = f"running guests are shut down and restarted ({shutdown_warning(sids)})"
         return Step(
             id=f"{self.verb}/{premise.sid}",
-            title=f"{self.verb} {', '.join(sids)} to {node} through HA: {how}",
+            title=f"{self.verb} {', '.join(sids)} to {node} through HA: {effect}",
             reads=guest_state.READS,
             gate=(ha_orders.takes_orders, *(partial(ha_orders.carries_out, sid=sid) for sid in sids)),
             gate_timeout=_PATIENCE,
@@ -165,45 +168,54 @@ def _has_moved(facts: ClusterFacts, *, promise: GuestPromise) -> Verdict:
 
 
 def _sid(facts: ClusterFacts, view: HaView, guest: str) -> str:
-    """Return what HA calls a guest that an operator names; raise UsageError where it is none of HA's."""
+    """Resolve the operator's name for a guest to its resource ID. Raise UsageError if HA does not manage the guest."""
     if view.resources is None:
         raise Refused("the HA resource configuration could not be read")
     known = {str(vmid): f"{_KINDS[kind]}:{vmid}" for vmid, (_, kind) in (view.guests or {}).items()}
     lists = [node.guests_here.value for node in facts.responding_nodes if node.guests_here and node.guests_here.value]
-    named = [str(one.vmid) for here in lists for one in (*here.vms, *here.containers) if one.name == guest]
+    named = [
+        str(entry.vmid)
+        for guest_list in lists
+        for entry in (*guest_list.vms, *guest_list.containers)
+        if entry.name == guest
+    ]
     if len(named) > 1:
         raise UsageError(f"several guests are named {guest}: {', '.join(named)}", hint="specify the VMID instead")
     sid = known.get(named[0] if named and guest not in known else guest, guest)
     resource = view.resources.get(sid)
     if resource is None or resource.state == "ignored":
-        there = sid in known.values()
+        exists = sid in known.values()
         hint = f"list the HA resources: {PROGRAM} ha.status"
-        if there:
+        if exists:
             hint = f"migrate the guest without HA: {PROGRAM} guest.migrate --guests {sid[3:]} --to NODE"
         raise UsageError(f"guest {guest} is {'not an HA resource' if resource is None else 'ignored by HA'}", hint=hint)
     return sid
 
 
 def _followed(view: HaView) -> tuple[Constraint, ...]:
-    """Return the rules and groups that HA follows."""
-    return tuple(one.constraint for one in judge(view) if not (one.conflicts or one.constraint.disabled))
+    """Return the rules and groups that the CRM applies."""
+    return tuple(
+        evaluation.constraint
+        for evaluation in judge(view)
+        if not (evaluation.conflicts or evaluation.constraint.disabled)
+    )
 
 
 def _along(rules: tuple[Constraint, ...], sid: str) -> tuple[str, ...]:
-    together = (one.guests for one in kept_together(rules) if sid in one.guests)
+    together = (merged.guests for merged in kept_together(rules) if sid in merged.guests)
     return tuple(sorted({other for guests in together for other in guests} - {sid}))
 
 
 def _rivals(rule: Constraint, movers: tuple[str, ...]) -> Iterator[tuple[str, str]]:
-    """Yield the guests from which a rule keeps one of the *movers* apart, each behind that one."""
-    mover = next((one for one in movers if one in rule.resources), None)
+    """Yield pairs of one of the *movers* and a resource from which *rule* keeps it apart."""
+    mover = next((sid for sid in movers if sid in rule.resources), None)
     if rule.positive is False and mover is not None:
         yield from ((mover, other) for other in rule.resources if other not in movers)
 
 
 def _returns(view: HaView, rule: Constraint, sid: str, node: str) -> str:
-    """Return why HA would move the guest away again from the node; empty where it would not."""
-    wanted = {one.node: one.priority for one in rule.nodes}
+    """Return why HA would move the guest away from *node* again; empty if it would not."""
+    priorities = {entry.node: entry.priority for entry in rule.nodes}
     allowed = rule.wanted(view.nodes)
     if node not in allowed:
         return (
@@ -212,8 +224,8 @@ def _returns(view: HaView, rule: Constraint, sid: str, node: str) -> str:
             else _prefers(view, rule, sid)
         )
     online = {name for name in allowed if name in (view.available or ())}
-    best = max((wanted.get(name, 0) for name in online), default=0)
-    return _prefers(view, rule, sid) if wanted.get(node, 0) < best else ""
+    best = max((priorities.get(name, 0) for name in online), default=0)
+    return _prefers(view, rule, sid) if priorities.get(node, 0) < best else ""
 
 
 def _prefers(view: HaView, rule: Constraint, sid: str) -> str:

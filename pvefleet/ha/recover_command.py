@@ -1,4 +1,4 @@
-"""``ha.recover``: shows why HA does no more for a guest and the ways out, asks for one, and goes it."""
+"""``ha.recover``: show why an HA resource is stuck and how to recover it, ask for a method, and run it."""
 
 from __future__ import annotations
 
@@ -25,19 +25,21 @@ _RUNS = {GuestState.RUNNING: True, GuestState.STOPPED: False}
 
 
 def recover(fleet: Fleet, guest: str, *, way: str, options: ChangeOptions) -> RecoverReport | PlanReport | RunReport:
-    """Lead a guest out of trouble by a *way*; without one show all, and ask where there is a terminal."""
+    """Recover a resource by the method *way*. Without one, show the methods and ask if there is a terminal."""
     facts = fleet.facts(*READS)
-    one = stranded(facts, guest)
-    known = ways(facts, one)
+    resource = stranded(facts, guest)
+    methods = ways(facts, resource)
     if not way:
-        report = _report(fleet, facts, one, known)
-        if options.plan or not known:
+        report = _report(fleet, facts, resource, methods)
+        if options.plan or not methods:
             return report
         way = _asked(fleet, report)
-    named = [one.name for one in known if one.name]
-    if known and way not in named:
-        raise UsageError(f"{way} is not a recovery option for {one.shown}", hint=f"pass --way {' or '.join(named)}")
-    number = str(one.guest.vmid)
+    names = [method.name for method in methods if method.name]
+    if methods and way not in names:
+        raise UsageError(
+            f"{way} is not a recovery option for {resource.shown}", hint=f"pass --way {' or '.join(names)}"
+        )
+    number = str(resource.guest.vmid)
     return change(fleet, RemoveGuests(number) if way == REMOVE else RecoverGuest(number, way), options)
 
 
@@ -46,29 +48,29 @@ def _report(fleet: Fleet, facts: ClusterFacts, one: Stranded, known: Sequence[Wa
     journals = fleet.fan_out(
         lambda node: node.run(argv, timeout=guest_journal.SECONDS), nodes=fleet.nodes, seconds=guest_journal.SECONDS
     )
-    said = {journal.node: journal.value.text for journal in journals if journal.value}
-    # A dead node is why one asks, and no reason to fail.
-    whole: Any = common(facts, unread_nodes(facts, membership(facts))) | {"exit_code": ExitCode.OK}
+    journal_texts = {journal.node: journal.value.text for journal in journals if journal.value}
+    # A node that is down is often the reason for running this command, so it must not affect the exit code.
+    report_fields: Any = common(facts, unread_nodes(facts, membership(facts))) | {"exit_code": ExitCode.OK}
     return RecoverReport(
-        **whole,
+        **report_fields,
         guest=one.shown,
         state=one.state,
         node=one.guest.node,
         running=_RUNS.get(one.guest.state),
         reasons=tuple(reasons(facts, one)) if known else (),
-        journal=guest_journal.troubles(said) if known else (),
+        journal=guest_journal.troubles(journal_texts) if known else (),
         ways=tuple(known),
     )
 
 
 def _asked(fleet: Fleet, report: RecoverReport) -> str:
-    """Return the way that somebody chooses on the terminal; raise Refused where nobody does."""
+    """Ask the operator for a recovery method. Raise Refused if there is no terminal or no method is chosen."""
     from pvefleet.ha.recover_view import ask_way
 
     if not fleet.environment.interactive:
-        names = " or ".join(way.name for way in report.ways if way.name)
+        names = " or ".join(method.name for method in report.ways if method.name)
         hint = f"pass --way {names}; --plan shows the impact of each option"
         raise Refused("no recovery option was chosen; no changes were made", hint=hint)
-    if way := ask_way(report):
-        return way
+    if chosen := ask_way(report):
+        return chosen
     raise Refused("no recovery option was chosen; no changes were made")

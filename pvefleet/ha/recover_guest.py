@@ -1,4 +1,4 @@
-"""``ha.recover``: a guest led out of ``error`` or ``recovery`` by the way that was chosen."""
+"""The procedure of ``ha.recover``, which gets a resource out of ``error`` or ``recovery`` by the chosen method."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from pvefleet.ha.rule_steps import RuleChange
 from pvefleet.ha.stranded import READS, Stranded, stranded, widening
 
 _UNTIL_STARTED = 300.0
-"""Seconds. The manager takes a guest up within a round or two, and its new node has to start it."""
+"""Seconds. The CRM picks up a resource within one or two cycles, and then its node has to start the guest."""
 _UNTIL_CLEARED = 120.0
 _SUMMARIES = {
     KEEP: "clear the HA error state of {} and keep the guest running",
@@ -44,14 +44,14 @@ _STOP, _OUT, _BACK = "recover/stop", "recover/out", "recover/back"
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on.
+    """The state of the resource on which the plan depends.
 
     Attributes:
-        through: the node whose ``ha-manager`` is asked.
-        before: what is set for the guest.
-        running: does it run?
-        astray: is it elsewhere than HA believes?
-        rules: those that change, and how.
+        through: the node on which ``ha-manager`` runs.
+        before: the resource's current settings.
+        running: whether the guest is running.
+        astray: whether the guest is on another node than the CRM expects.
+        rules: the changes to rules and groups.
     """
 
     through: str
@@ -66,7 +66,7 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class RecoverGuest(Procedure[Premise]):
-    """Lead a guest out; *way* is one of those that :func:`pvefleet.ha.recover_ways.ways` names."""
+    """Recover an HA resource. *way* is the name of a method from :func:`pvefleet.ha.recover_ways.ways`."""
 
     name: ClassVar[str] = "ha.recover"
     reads: ClassVar[frozenset[Section]] = READS
@@ -78,52 +78,53 @@ class RecoverGuest(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return _SUMMARIES[self.way].format(f"guest {self.guest}")
 
     def summary_of(self, premise: Premise) -> str:
-        """Return the same with the guest's name."""
+        """Return the summary with the guest's name."""
         return _SUMMARIES[self.way].format(premise.shown)
 
     @property
     def afterwards(self) -> tuple[str, ...]:
-        """What is left to do."""
+        """The command that starts the guest again, if the method leaves it stopped."""
         if self.way != STOP:
             return ()
         return (f"When the cause is fixed, start the guest: {PROGRAM} ha.set {self.guest} --state started",)
 
     def alternatives(self, step: str) -> tuple[str, ...]:  # noqa: ARG002
-        """Return the other ways."""
+        """Refer the operator to the other recovery methods."""
         return (f"Choose another recovery option: {PROGRAM} ha.recover {self.guest}",)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield that a guest is shut down which runs."""
-        one = stranded(facts, self.guest)
-        if self.way in (RESTART, STOP) and one.guest.state is GuestState.RUNNING:
+        """Yield a finding if the method shuts down a running guest."""
+        resource = stranded(facts, self.guest)
+        if self.way in (RESTART, STOP) and resource.guest.state is GuestState.RUNNING:
             yield GUESTS_SHUT_DOWN_BY_HA.finding(
                 facts.cluster or "cluster",
-                f"HA will shut down {one.shown}",
+                f"HA will shut down {resource.shown}",
                 fix="To keep the guest running instead: `pvefleet ha.recover {guests} --way keep`",
-                guests=one.guest.vmid,
+                guests=resource.guest.vmid,
             )
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return how the guest is, once this is a way out for it."""
-        one = stranded(facts, self.guest)
-        if one.trouble is None:
-            raise NothingToDo(f"HA resource {one.shown} is not in error or recovery state")
-        if self.way not in {way.name for way in ways(facts, one)}:
+        """Record the resource's state. Raise if it needs no recovery or if the method does not apply to it."""
+        resource = stranded(facts, self.guest)
+        if resource.trouble is None:
+            raise NothingToDo(f"HA resource {resource.shown} is not in error or recovery state")
+        if self.way not in {method.name for method in ways(facts, resource)}:
             hint = f"list the recovery options: {PROGRAM} ha.recover {self.guest} --plan"
-            raise Refused(f"{self.way} is not a recovery option for {one.shown} in state {one.state}", hint=hint)
+            raise Refused(
+                f"{self.way} is not a recovery option for {resource.shown} in state {resource.state}", hint=hint
+            )
         return Premise(
-            through=writer(facts, one.ha),
-            sid=one.sid,
-            shown=one.shown,
-            vmid=one.guest.vmid,
-            before=one.settings,
-            running=one.guest.state is GuestState.RUNNING,
-            astray=one.astray,
-            rules=_rules(facts, one) if self.way == WIDEN else (),
+            through=writer(facts, resource.ha),
+            sid=resource.sid,
+            shown=resource.shown,
+            vmid=resource.guest.vmid,
+            before=resource.settings,
+            running=resource.guest.state is GuestState.RUNNING,
+            astray=resource.astray,
+            rules=_rules(facts, resource) if self.way == WIDEN else (),
         )
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
@@ -133,8 +134,8 @@ class RecoverGuest(Procedure[Premise]):
             return (f"no downtime; {premise.sid} has no HA protection for about 30 s",)
         if self.way == WIDEN:
             resource = stranded(facts, self.guest)
-            wider = widening(facts, resource)
-            return (widening_impact(resource, wider),) if wider else ()
+            relaxation = widening(facts, resource)
+            return (widening_impact(resource, relaxation),) if relaxation else ()
         if self.way == RESTART and premise.running:
             return (f"HA restarts {premise.sid}; expect a minute or more of downtime", shutdown_warning(sids))
         if self.way == RESTART:
@@ -142,19 +143,18 @@ class RecoverGuest(Procedure[Premise]):
         return impact.of_state_changes(stopping=sids) if premise.running else (f"{premise.sid} stays stopped",)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the steps."""
         if self.way == WIDEN:
             yield Lane((*_widen(premise), *_verification(premise, running=premise.before.state == STARTED)))
         elif self.way == STOP:
             yield Lane((replace(_stopped(premise), atomic=True),))
         else:
-            out = self.way == KEEP or premise.astray
-            first = replace(_out(premise) if out else _stopped(premise), restored_by=_BACK, undo=None)
+            remove_first = self.way == KEEP or premise.astray
+            first = replace(_out(premise) if remove_first else _stopped(premise), restored_by=_BACK, undo=None)
             if self.way == RESTART:
-                able = partial(unlocked, vmid=premise.vmid)
-                first = replace(first, gate=(*first.gate, able), gate_reads=frozenset({Section.GUEST_CONFIGS}))
-            back = _back(premise, None if out else replace(premise.before, state=DISABLED))
-            yield Lane((first, back, *_verification(premise, running=True)))
+                lock_check = partial(unlocked, vmid=premise.vmid)
+                first = replace(first, gate=(*first.gate, lock_check), gate_reads=frozenset({Section.GUEST_CONFIGS}))
+            start_step = _back(premise, None if remove_first else replace(premise.before, state=DISABLED))
+            yield Lane((first, start_step, *_verification(premise, running=True)))
 
 
 def _verification(premise: Premise, *, running: bool) -> tuple[Step, ...]:
@@ -164,10 +164,10 @@ def _verification(premise: Premise, *, running: bool) -> tuple[Step, ...]:
 
 
 def _rules(facts: ClusterFacts, one: Stranded) -> tuple[RuleChange, ...]:
-    wider = widening(facts, one)
-    for rule in wider.changes if wider else ():
+    relaxation = widening(facts, one)
+    for rule in relaxation.changes if relaxation else ():
         (require_groups if rule.before.type == RuleKind.GROUP else require_rules)(one.ha, rule.name)
-    return wider.changes if wider else ()
+    return relaxation.changes if relaxation else ()
 
 
 def _widen(premise: Premise) -> tuple[Step, ...]:
@@ -181,7 +181,7 @@ def _widen(premise: Premise) -> tuple[Step, ...]:
 
 
 def _stopped(premise: Premise) -> Step:
-    """Return the step by which HA forgets the error, or waits for a node no longer; a guest that runs is shut down."""
+    """Return the step that disables the resource, which clears its error or ends its recovery, and stops the guest."""
     after = HaGuest(premise.sid, premise.shown, premise.before, replace(premise.before, state=DISABLED))
     title = f"set HA resource {premise.shown} to disabled to reset its HA state"
     if premise.running:
@@ -194,21 +194,22 @@ def _stopped(premise: Premise) -> Step:
 
 
 def _out(premise: Premise) -> Step:
-    """Return the step that takes the guest out of HA for a moment: the only order, beside to disable it, that is taken.
+    """Return the step that removes the resource from HA temporarily. In ``error``, HA accepts only this or disabling.
 
-    The rules that name it stay. HA has to have forgotten it, or it comes back with its error.
+    The rules that list the resource stay. The CRM must have dropped the resource before it is added again, or it would
+    return with its error.
     """
-    gone = HaGuest(premise.sid, premise.shown, premise.before, None)
+    removal = HaGuest(premise.sid, premise.shown, premise.before, None)
     title = f"temporarily remove {premise.shown} from HA without starting or stopping the guest"
-    step = change((gone,), through=premise.through, id=_OUT, title=title)
+    step = change((removal,), through=premise.through, id=_OUT, title=title)
     return replace(step, gate=(*step.gate, ha_orders.takes_orders))
 
 
 def _back(premise: Premise, now: HaSettings | None) -> Step:
-    """Return the step that has HA keep the guest running. Nothing takes it back: nobody wants the error again."""
-    back = HaGuest(premise.sid, premise.shown, now, replace(premise.before, state=STARTED))
-    step = change((back,), through=premise.through, id=_BACK, title=f"set HA resource {premise.shown} to started")
-    # run.undo and run.clean come here without having waited for the step before.
+    """Return the step that sets the resource to ``started``. It has no undo, because that would restore the error."""
+    restored = HaGuest(premise.sid, premise.shown, now, replace(premise.before, state=STARTED))
+    step = change((restored,), through=premise.through, id=_BACK, title=f"set HA resource {premise.shown} to started")
+    # run.undo and run.clean run this step without having waited for the previous one.
     cleared = partial(obeyed, sid=premise.sid, state="") if now is None else partial(_no_error, sid=premise.sid)
     return replace(
         step,
@@ -241,7 +242,7 @@ def _no_error(facts: ClusterFacts, *, sid: str) -> Verdict:
 
 
 def forgotten(facts: ClusterFacts, *, sid: str) -> Verdict:
-    """Has the HA manager cleared a guest's error, or stopped looking for a node?"""
+    """Check that the CRM has cleared the resource's error or has stopped looking for a recovery node."""
     service = ha_view(facts, membership(facts)).services.get(sid)
     if service is None:
         return unmet(f"the CRM does not manage {sid}")
@@ -249,16 +250,16 @@ def forgotten(facts: ClusterFacts, *, sid: str) -> Verdict:
 
 
 def not_running(facts: ClusterFacts, *, vmid: int) -> Verdict:
-    """Does nobody see a guest run? HA takes its node for fenced, and would start it a second time."""
+    """Check that no node reports the guest as running. HA considers its node fenced and would start it again."""
     inventory = guest_inventory(facts)
-    there = [one.node for one in inventory.guests if one.vmid == vmid and one.state is GuestState.RUNNING]
-    there += [node for number, node in inventory.ghosts if number == vmid]
-    return unmet(f"guest {vmid} is running on {there[0]}") if there else MET
+    running_on = [guest.node for guest in inventory.guests if guest.vmid == vmid and guest.state is GuestState.RUNNING]
+    running_on += [node for number, node in inventory.ghosts if number == vmid]
+    return unmet(f"guest {vmid} is running on {running_on[0]}") if running_on else MET
 
 
 def unlocked(facts: ClusterFacts, *, vmid: int) -> Verdict:
-    """Could a guest start, as far as its lock goes? HA would give it up again."""
-    guest = next((one for one in guest_inventory(facts).guests if one.vmid == vmid), None)
+    """Check that the guest is not locked. A lock would make the start fail and put the resource in error again."""
+    guest = next((candidate for candidate in guest_inventory(facts).guests if candidate.vmid == vmid), None)
     if guest is None or guest.lock is None:
         return unmet(f"the configuration of guest {vmid} could not be read")
     if guest.lock:

@@ -1,4 +1,4 @@
-"""The report of ``ha.recover``: why HA does no more for a guest, and the ways out."""
+"""The report of ``ha.recover``: why an HA resource is stuck, and the methods to recover it."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from pvefleet.cluster.report import ClusterReport
 
 @dataclass(frozen=True, slots=True)
 class Way:
-    """One way out.
+    """A recovery method.
 
     Attributes:
-        name: what ``--way`` takes; empty for a command of its own, which has proofs and options that this one has not.
-        does: what is done, a clause.
-        costs: what it costs, a clause.
-        command: how it is typed.
+        name: the value for ``--way``; empty if the method is a separate command with its own checks and options.
+        does: a clause that describes the action.
+        costs: a clause that describes the impact.
+        command: the command line to run.
     """
 
     name: str
@@ -26,16 +26,16 @@ class Way:
 
 @dataclass(frozen=True, slots=True)
 class RecoverReport(ClusterReport):
-    """The whole of ``ha.recover`` where no way is chosen.
+    """The report of ``ha.recover`` if no method was chosen.
 
     Attributes:
-        guest: what HA calls it, and its name.
-        state: the manager's word; empty where it does not know the guest.
-        node: where its configuration is.
-        running: does it run? None where nobody could say.
-        reasons: why it is so, as the cluster shows it, a clause each.
-        journal: what HA and the guest's tasks said of it, the oldest first: ``TIME NODE MESSAGE``.
-        ways: the ways out, the one that costs least first; empty where there is nothing to recover.
+        guest: the resource ID and the guest's name.
+        state: the state in the manager status; empty if the CRM does not know the resource.
+        node: the node that has the guest's configuration.
+        running: whether the guest is running; None if unknown.
+        reasons: one clause for each cause that the cluster's state shows.
+        journal: the error messages of HA and of the guest's tasks, oldest first, as ``TIME NODE MESSAGE``.
+        ways: the recovery methods, the least disruptive first; empty if there is nothing to recover.
     """
 
     guest: str
@@ -48,5 +48,5 @@ class RecoverReport(ClusterReport):
 
     @property
     def besides(self) -> str:
-        """What is wrong with the guest: the findings are about the nodes."""
+        """The resource's problem. The report's findings cover only the nodes."""
         return f"{self.guest} is in {self.state} state" if self.ways else ""

@@ -1,4 +1,4 @@
-"""Prints why HA does no more for a guest, and the ways out."""
+"""Print why an HA resource is stuck, and the methods to recover it."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ _INDENT = 9
 
 
 def print_recover(report: RecoverReport, console: Console) -> None:
-    """Print the guest, what was seen of the cause, and each way with what it costs and how it is typed."""
+    """Print the guest, the known causes, and each recovery method with its impact and command."""
     state = Text(f"HA state {report.state}" if report.state else "not managed yet", "bad" if report.ways else "good")
     lines = [("Guest", Text.assemble(report.guest, ": ", state, f"; {_RUNS[report.running]} on {report.node}"))]
-    lines += [("Cause" if at == 0 else "", Text(reason)) for at, reason in enumerate(report.reasons)]
+    lines += [("Cause" if index == 0 else "", Text(reason)) for index, reason in enumerate(report.reasons)]
     print_heading(report, lines, console)
     if report.journal:
         console.print()
@@ -32,16 +32,18 @@ def print_recover(report: RecoverReport, console: Console) -> None:
     console.print()
     if not report.ways:
         console.print(Text("The HA resource is not in error or recovery state. There is nothing to recover.", "good"))
-    for way in report.ways:
-        console.print(Text.assemble((f"{way.name or '-':<{_INDENT}}", "title"), way.does))
-        console.print(indented(Text(f"impact: {way.costs}"), _INDENT))
-        console.print(indented(Text(way.command, "hint"), _INDENT), soft_wrap=True)
+    for method in report.ways:
+        console.print(Text.assemble((f"{method.name or '-':<{_INDENT}}", "title"), method.does))
+        console.print(indented(Text(f"impact: {method.costs}"), _INDENT))
+        console.print(indented(Text(method.command, "hint"), _INDENT), soft_wrap=True)
     if report.findings:
         console.print()
         print_findings(report.findings, console, well="")
 
 
 def ask_way(report: RecoverReport) -> str:
-    """Show the ways on standard error, and return the name that is typed; empty for none of them."""
+    """Show the recovery methods on standard error and return the name that is typed; empty to cancel."""
     print_recover(cleaned(report), console_on(sys.stderr))
-    return ask_text(f"Recovery option ({', '.join(way.name for way in report.ways if way.name)}; Enter cancels): ")
+    return ask_text(
+        f"Recovery option ({', '.join(method.name for method in report.ways if method.name)}; Enter cancels): "
+    )

@@ -12,7 +12,7 @@ from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_state import GuestPromise, verification_step
 
 _CRM_REACTS = 15.0
-"""Seconds until the CRM has ordered the first moves. It reads its configuration once in each round of 10 s."""
+"""Seconds until the CRM has requested the first moves. It reads its configuration once per 10 s cycle."""
 
 
 def promises_of(facts: ClusterFacts, moves: Sequence[GuestMove]) -> tuple[GuestPromise, ...]:

@@ -1,7 +1,7 @@
-"""What an operator wants of an HA rule or group, and the settings that it comes to.
+"""The operator's request for an HA rule or group, and the settings that result from it.
 
-The same words serve both. ``--prefer pve03,pve01`` becomes priorities, where a higher one is preferred; where a rule
-among its guests rules several priorities out, all nodes are alike.
+Rules and groups take the same options. ``--prefer pve03,pve01`` becomes node priorities, where higher is preferred. If
+a resource affinity rule on one of the guests forbids different priorities, all nodes get the same priority.
 """
 
 from __future__ import annotations
@@ -24,22 +24,22 @@ from pvefleet.ha.ha_placement import constraints
 from pvefleet.ha.rule_settings import NEGATIVE, RuleSettings
 
 _AVOIDS_SINCE = (9, 2, 11)
-"""The release from which on a rule can name the nodes that its guests avoid."""
+"""The first release that supports negative node affinity rules."""
 
 
 @dataclass(frozen=True, slots=True)
 class RuleWish:
-    """What is wanted of a rule or group. What is empty or None stays as it is.
+    """The requested settings of a rule or group. An empty or None field leaves its setting unchanged.
 
     Attributes:
-        guests: a selector of those that it is about, in the place of all others.
-        more, fewer: selectors of guests that come to it, and that leave it.
-        prefer: the nodes where its guests are to be, the best first; those that stand together are alike.
-        avoid: the nodes where they are not to be.
-        affinity: ``positive`` keeps the guests together, ``negative`` apart.
-        strict: may they be nowhere else?
-        off: is it switched off?
-        failback: do the guests of a group go back to a better node?
+        guests: a selector of the guests that replace all current members.
+        more, fewer: selectors of the guests to add and to remove.
+        prefer: tiers of preferred nodes, the best first. The nodes in one tier have equal priority.
+        avoid: the nodes on which the guests should not run.
+        affinity: ``positive`` keeps the guests together, ``negative`` keeps them apart.
+        strict: whether the guests must not run on any other node.
+        off: whether the rule is disabled.
+        failback: whether the guests of a group return to a node with a higher priority.
     """
 
     guests: str = ""
@@ -55,7 +55,7 @@ class RuleWish:
 
 
 def sid_of(guest: Guest) -> str:
-    """Return the name by which HA knows a guest."""
+    """Return the guest's HA resource ID, such as ``vm:100``."""
     return f"{'vm' if guest.type == 'qemu' else 'ct'}:{guest.vmid}"
 
 
@@ -65,17 +65,17 @@ def not_an_ha_resource(vmid: int) -> UsageError:
 
 
 def under_ha(facts: ClusterFacts, view: HaView, text: str) -> tuple[str, ...]:
-    """Return the guests under HA that a selector means. One that is called by its number or name has to be under HA."""
+    """Return the IDs of the HA resources that a selector matches. A guest given by VMID or name must be one."""
     selector = parse(text)
     chosen, managed = choose(facts, selector).guests, view.resources
     if managed is None or not chosen:
         raise Refused("the guest list or the HA resource configuration could not be read")
     outside = [guest for guest in chosen if sid_of(guest) not in managed]
-    called = [guest for guest in outside if _is_called(guest, selector)]
-    if called or len(outside) == len(chosen):
-        strange = ",".join(str(guest.vmid) for guest in called or outside)
-        hint = f"add them to HA first: {PROGRAM} ha.add {strange}"
-        raise UsageError(f"these guests are not HA resources: {strange}", hint=hint)
+    named = [guest for guest in outside if _is_called(guest, selector)]
+    if named or len(outside) == len(chosen):
+        vmids = ",".join(str(guest.vmid) for guest in named or outside)
+        hint = f"add them to HA first: {PROGRAM} ha.add {vmids}"
+        raise UsageError(f"these guests are not HA resources: {vmids}", hint=hint)
     return tuple(sid_of(guest) for guest in chosen if sid_of(guest) in managed)
 
 
@@ -90,7 +90,7 @@ def _is_called(guest: Guest, selector: Selector) -> bool:
 def wished_rule(
     facts: ClusterFacts, view: HaView, name: str, wish: RuleWish, before: RuleSettings | None
 ) -> RuleSettings:
-    """Return what is to be set for a rule that is so far as *before*; None: there is none."""
+    """Return the settings of a rule after applying *wish* to *before*, which is None for a new rule."""
     if before is None:
         kind = RuleKind.RESOURCE_AFFINITY if wish.affinity else RuleKind.NODE_AFFINITY
         before = RuleSettings(kind, (), ())
@@ -101,14 +101,14 @@ def wished_rule(
         raise UsageError(f"HA rule {name} would have no resources left", hint=hint)
     settings = settings.with_options(_options(wish))
     if wish.prefer or wish.avoid:
-        away = bool(wish.avoid) and _all_know_avoiding(facts)
-        nodes = wished_nodes(facts, wish, alike=is_among_guests(view, settings.guests), away=away)
-        return replace(settings, nodes=nodes).with_options({"affinity": NEGATIVE if away else ""})
+        negative = bool(wish.avoid) and _all_know_avoiding(facts)
+        nodes = wished_nodes(facts, wish, alike=is_among_guests(view, settings.guests), away=negative)
+        return replace(settings, nodes=nodes).with_options({"affinity": NEGATIVE if negative else ""})
     return settings
 
 
 def wished_group(facts: ClusterFacts, wish: RuleWish, before: RuleSettings | None) -> RuleSettings:
-    """Return what is to be set for a group that is so far as *before*; None: there is none."""
+    """Return the settings of a group after applying *wish* to *before*, which is None for a new group."""
     settings = before or RuleSettings(RuleKind.GROUP, (), ())
     if wish.prefer or wish.avoid:
         settings = replace(settings, nodes=wished_nodes(facts, wish))
@@ -121,7 +121,7 @@ def wished_group(facts: ClusterFacts, wish: RuleWish, before: RuleSettings | Non
 
 
 def _options(wish: RuleWish) -> dict[str, str]:
-    """Return the options of a rule that change; an empty value takes one away."""
+    """Return the rule options that change. An empty value deletes an option."""
     wanted = {
         "comment": wish.comment,
         "disable": _flag(wish.off),
@@ -148,34 +148,36 @@ def _require_fit(name: str, wish: RuleWish, rule: RuleSettings) -> None:
 
 
 def _members(facts: ClusterFacts, view: HaView, wish: RuleWish, before: RuleSettings) -> tuple[str, ...]:
-    """Return a rule's guests. Where they change, ha-manager takes none that is not under HA: such a one leaves it."""
-    found = wished_guests(facts, view, wish, before.guests)
-    if found == set(before.guests):
+    """Return the rule's new resources. If they change, non-HA guests are dropped, because ha-manager rejects them."""
+    sids = wished_guests(facts, view, wish, before.guests)
+    if sids == set(before.guests):
         return before.guests
-    return tuple(sorted(found.intersection(view.resources or ())))
+    return tuple(sorted(sids.intersection(view.resources or ())))
 
 
 def wished_guests(facts: ClusterFacts, view: HaView, wish: RuleWish, before: Collection[str]) -> set[str]:
-    """Return the guests that are to be in a rule or group that has had those of *before*."""
-    found = set(under_ha(facts, view, wish.guests) if wish.guests else before)
-    found.update(under_ha(facts, view, wish.more) if wish.more else ())
-    return found.difference(map(sid_of, choose(facts, parse(wish.fewer)).guests) if wish.fewer else ())
+    """Return the resources of a rule or group after applying *wish* to the current ones in *before*."""
+    sids = set(under_ha(facts, view, wish.guests) if wish.guests else before)
+    sids.update(under_ha(facts, view, wish.more) if wish.more else ())
+    return sids.difference(map(sid_of, choose(facts, parse(wish.fewer)).guests) if wish.fewer else ())
 
 
 def is_among_guests(view: HaView, guests: Collection[str]) -> bool:
-    """Is any of these guests in a rule that keeps guests together or apart? Then nodes have one priority alone."""
-    among = (one for one in constraints(view) if one.kind is RuleKind.RESOURCE_AFFINITY and not one.disabled)
-    return any(not set(guests).isdisjoint(one.resources) for one in among)
+    """Return whether any of *guests* is in a resource affinity rule, which requires equal node priorities."""
+    resource_rules = (
+        rule for rule in constraints(view) if rule.kind is RuleKind.RESOURCE_AFFINITY and not rule.disabled
+    )
+    return any(not set(guests).isdisjoint(rule.resources) for rule in resource_rules)
 
 
 def wished_nodes(
     facts: ClusterFacts, wish: RuleWish, *, alike: bool = False, away: bool = False
 ) -> tuple[tuple[str, int], ...]:
-    """Return the nodes to be named, with their priorities.
+    """Return the nodes that the rule or group must list, with their priorities.
 
     Args:
-        alike: is the order of no account?
-        away: can those be named that are to be avoided? Else it is all others.
+        alike: whether to give all nodes the same priority, regardless of their order.
+        away: whether the avoided nodes can be listed in a negative rule. If not, all other nodes are listed.
     """
     if wish.avoid:
         avoided = known_nodes(facts, wish.avoid)
@@ -183,25 +185,25 @@ def wished_nodes(
         if not others:
             raise UsageError("--avoid excludes every node of the cluster", hint="allow at least one node")
         return tuple((node, 0) for node in sorted(avoided if away else others))
-    found: dict[str, int] = {}
+    priorities: dict[str, int] = {}
     for priority, names in enumerate(reversed(wish.prefer), 1):
-        found |= dict.fromkeys(known_nodes(facts, names), 0 if alike or len(wish.prefer) == 1 else priority)
-    return tuple(sorted(found.items()))
+        priorities |= dict.fromkeys(known_nodes(facts, names), 0 if alike or len(wish.prefer) == 1 else priority)
+    return tuple(sorted(priorities.items()))
 
 
 def _cluster_nodes(facts: ClusterFacts) -> dict[str, str]:
-    """Return the cluster's nodes, by their names in hosts.toml and in the cluster, each with the latter."""
+    """Map both names of each node, in hosts.toml and in the cluster, to its name in the cluster."""
     names = {node.name: node.pve_name for node in facts.nodes}
     peers = [peer.name for peer in membership(facts).peers] or list(names)
-    return {word: names.get(peer, peer) for peer in peers for word in (names.get(peer, peer), peer)}
+    return {alias: names.get(peer, peer) for peer in peers for alias in (names.get(peer, peer), peer)}
 
 
 def known_nodes(facts: ClusterFacts, names: Sequence[str]) -> list[str]:
-    """Return nodes by their names in the cluster; one that it does not have is an error."""
+    """Return the cluster's names for these nodes. Raise UsageError for a node that is not in the cluster."""
     nodes = _cluster_nodes(facts)
-    strange = [name for name in names if name not in nodes]
-    if strange:
-        raise UsageError(f"the cluster has no node {strange[0]}", hint=hint_at(strange[0], sorted(set(nodes.values()))))
+    unknown = [name for name in names if name not in nodes]
+    if unknown:
+        raise UsageError(f"the cluster has no node {unknown[0]}", hint=hint_at(unknown[0], sorted(set(nodes.values()))))
     return [nodes[name] for name in names]
 
 

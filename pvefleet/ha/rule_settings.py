@@ -1,4 +1,4 @@
-"""What is set for an HA rule or group: as the file has it, and in a picture of HA where it would be otherwise."""
+"""The settings of HA rules and groups: as configured, and applied hypothetically to the HA model."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ POSITIVE, NEGATIVE = "positive", "negative"
 
 @dataclass(frozen=True, slots=True)
 class RuleSettings:
-    """A rule or a group.
+    """The settings of a rule or group.
 
     Attributes:
-        type: in the words of the file; ``group`` for a group.
-        guests: those that a rule names, by their sids. Guests name their group themselves.
-        nodes: by their names in the cluster, with their priorities.
-        options: all else that is not as usual, in the words of the file.
+        type: the type as written in the file; ``group`` for a group.
+        guests: the resource IDs that a rule lists. Empty for a group, because each resource names its own group.
+        nodes: the nodes' names in the cluster, with their priorities.
+        options: all other settings that differ from the defaults, as written in the file.
     """
 
     type: str
@@ -33,33 +33,33 @@ class RuleSettings:
     options: tuple[tuple[str, str], ...] = ()
 
     def with_options(self, changes: Mapping[str, str]) -> RuleSettings:
-        """Return it with other options; an empty value takes one away."""
+        """Return a copy with these options changed. An empty value deletes an option."""
         merged = {name: value for name, value in {**dict(self.options), **changes}.items() if value}
         return replace(self, options=tuple(sorted(merged.items())))
 
 
 def rules(view: HaView) -> Mapping[str, RuleSettings]:
-    """Return every rule by its name; raise Refused where they were not read."""
-    found = view.files.rules.value if view.files else None
-    if found is None:
+    """Return the settings of every rule by name. Raise Refused if the rules were not read."""
+    entries = view.files.rules.value if view.files else None
+    if entries is None:
         raise Refused("the HA rules could not be read")
-    return {one.id: _of_rule(one) for one in found}
+    return {rule.id: _of_rule(rule) for rule in entries}
 
 
 def groups(view: HaView) -> Mapping[str, RuleSettings]:
-    """Return every group by its name; raise Refused where they were not read."""
-    found = view.files.groups.value if view.files else None
-    if found is None:
+    """Return the settings of every group by name. Raise Refused if the groups were not read."""
+    entries = view.files.groups.value if view.files else None
+    if entries is None:
         raise Refused("the HA groups could not be read")
-    return {one.name: _of_group(one) for one in found}
+    return {group.name: _of_group(group) for group in entries}
 
 
 def _of_rule(rule: HaRule) -> RuleSettings:
-    usual = rule.type == RuleKind.NODE_AFFINITY and rule.affinity == POSITIVE
+    is_default = rule.type == RuleKind.NODE_AFFINITY and rule.affinity == POSITIVE
     options = dict(rule.extra) | {
         "strict": "1" if rule.strict else "",
         "disable": "1" if rule.disabled else "",
-        "affinity": "" if usual else rule.affinity or "",
+        "affinity": "" if is_default else rule.affinity or "",
         "comment": rule.comment,
     }
     return RuleSettings(rule.type, tuple(sorted(set(rule.resources))), _nodes(rule.nodes)).with_options(options)
@@ -79,7 +79,7 @@ def _nodes(nodes: tuple[tuple[str, int | None], ...]) -> tuple[tuple[str, int], 
 
 
 def with_rules(facts: ClusterFacts, view: HaView, changes: Mapping[str, RuleSettings | None]) -> HaView:
-    """Return HA as it would be with these rules; None: without the rule of that name."""
+    """Return the HA model with these rules added or replaced. None removes the rule of that name."""
     aliases = {node.pve_name: node.name for node in facts.nodes}
     kept = tuple(rule for rule in view.rules or () if rule.id not in changes)
     new = (_rule(name, settings, aliases) for name, settings in changes.items() if settings)
@@ -103,7 +103,10 @@ def _rule(name: str, settings: RuleSettings, aliases: Mapping[str, str]) -> HaRu
 def with_group(
     facts: ClusterFacts, view: HaView, name: str, settings: RuleSettings | None, guests: Mapping[str, str]
 ) -> HaView:
-    """Return HA as it would be with this group, or without it, and with other groups for *guests*; empty: with none."""
+    """Return the HA model with the group *name* set to *settings*, or removed if that is None.
+
+    *guests* maps resource IDs to their new group. An empty name removes the resource from its group.
+    """
     aliases = {node.pve_name: node.name for node in facts.nodes}
     others = {key: group for key, group in (view.groups or {}).items() if key != name}
     if settings:
@@ -123,7 +126,7 @@ def with_group(
 
 
 def require_rules(view: HaView, name: str) -> None:
-    """Raise Refused unless this is a cluster of Proxmox VE 9 whose groups have become rules."""
+    """Raise Refused unless the cluster runs Proxmox VE 9 and its groups have been migrated to rules."""
     if _old(view):
         hint = f"use an HA group: {PROGRAM} ha.add-group {name} --prefer NODE"
         raise Refused("Proxmox VE 8 does not support HA rules", hint=hint)
@@ -134,14 +137,14 @@ def require_rules(view: HaView, name: str) -> None:
 
 
 def require_groups(view: HaView, name: str) -> None:
-    """Raise Refused unless this is a cluster of Proxmox VE 8."""
+    """Raise Refused unless the cluster runs Proxmox VE 8."""
     if not _old(view):
         hint = f"use a node affinity rule: {PROGRAM} ha.add-rule {name} --prefer NODE"
         raise Refused("Proxmox VE 9 has replaced HA groups with HA rules", hint=hint)
 
 
 def _old(view: HaView) -> bool:
-    """Does the cluster run Proxmox VE 8? One of both kinds is refused: an old HA manager ignores all rules."""
+    """Return whether the cluster runs Proxmox VE 8. Refuse mixed versions, because an old CRM ignores all rules."""
     old = sorted(node for node, major in view.majors.items() if major < RULES_SINCE)
     if not view.majors:
         raise Refused("the Proxmox VE version could not be read on any node")

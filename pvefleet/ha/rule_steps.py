@@ -1,4 +1,4 @@
-"""Steps that change one HA rule or group: done when its file says so, and the HA manager would follow it."""
+"""Steps that change one HA rule or group. A step ends when the file has the change and the CRM would apply it."""
 
 from __future__ import annotations
 
@@ -20,33 +20,33 @@ from pvefleet.ha.rule_settings import NEGATIVE, POSITIVE, RuleSettings, groups, 
 
 READS = frozenset({Section.HA})
 _SECONDS = 30.0
-"""For each ``ha-manager``: it waits for its lock for 10 s."""
+"""The timeout of each ``ha-manager`` call, which may wait 10 s for its lock."""
 _WITHIN = 30.0
 _LEAST: Mapping[str, int] = {RuleKind.RESOURCE_AFFINITY: 2, RuleKind.NODE_AFFINITY: 1}
-"""With fewer guests ``ha-manager`` takes no such rule."""
+"""The minimum number of resources that ``ha-manager`` accepts for each type of rule."""
 
 
 def is_set(facts: ClusterFacts, *, name: str, wanted: RuleSettings | None, group: bool) -> Verdict:
-    """Is that what the file says of a rule or group? None: there is none."""
+    """Check that the rule or group has the *wanted* settings or, if *wanted* is None, that it does not exist."""
     view = ha_view(facts, membership(facts))
     try:
-        found = (groups if group else rules)(view).get(name)
+        current = (groups if group else rules)(view).get(name)
     except Refused as refused:
         return unmet(refused.message)
-    if found == wanted:
+    if current == wanted:
         return MET
-    word = f"HA {'group' if group else 'rule'} {name}"
-    if found is None:
-        return unmet(f"{word} does not exist")
-    return unmet(f"{word} exists" if wanted is None else f"{word} is currently set to: {told(found)}")
+    label = f"HA {'group' if group else 'rule'} {name}"
+    if current is None:
+        return unmet(f"{label} does not exist")
+    return unmet(f"{label} exists" if wanted is None else f"{label} is currently set to: {told(current)}")
 
 
 def is_followed(facts: ClusterFacts, *, name: str) -> Verdict:
-    """Does the HA manager follow a rule that is switched on? It drops one that is at odds with another."""
-    every, dropped, _ = followed(ha_view(facts, membership(facts)))
-    for one in every:
-        if one.kind is not RuleKind.GROUP and one.name == name and one.key in dropped:
-            return unmet(f"the CRM ignores HA rule {name}: {dropped[one.key][0]}")
+    """Check that the CRM does not drop the rule, as it does with an enabled rule that conflicts with another."""
+    all_rules, dropped, _ = followed(ha_view(facts, membership(facts)))
+    for rule in all_rules:
+        if rule.kind is not RuleKind.GROUP and rule.name == name and rule.key in dropped:
+            return unmet(f"the CRM ignores HA rule {name}: {dropped[rule.key][0]}")
     return MET
 
 
@@ -59,24 +59,24 @@ def change(
     strange: Collection[str] = (),
     atomic: bool = False,
 ) -> Step:
-    """Return the step that makes, changes or removes a rule or group, and can be taken back.
+    """Return the step that creates, changes or removes a rule or group, with an undo if one is possible.
 
     Args:
-        strange: guests that are not under HA: ``ha-manager`` takes no rule that names one.
-        atomic: is the step complete without others?
+        strange: the rule's guests that are not HA resources. ``ha-manager`` rejects a rule that lists one.
+        atomic: whether the step is complete without any other step.
     """
     step = replace(_change(name, before, after, through), atomic=atomic)
-    back = before
+    restored = before
     if before and (after is None or after.guests != before.guests):
-        back = replace(before, guests=tuple(sid for sid in before.guests if sid not in strange))
-        if len(back.guests) < _LEAST.get(back.type, 0):
+        restored = replace(before, guests=tuple(sid for sid in before.guests if sid not in strange))
+        if len(restored.guests) < _LEAST.get(restored.type, 0):
             return step
-    return replace(step, undo=_change(name, after, back, through, "/back"))
+    return replace(step, undo=_change(name, after, restored, through, "/back"))
 
 
 @dataclass(frozen=True, slots=True)
 class RuleChange:
-    """A rule as it is, and as it is to be; None: there is to be none. *strange*: guests in it that are not under HA."""
+    """A change of a rule. *after* is None if it is removed; *strange* lists its guests that are not HA resources."""
 
     name: str
     before: RuleSettings
@@ -85,37 +85,38 @@ class RuleChange:
 
 
 def without_guests(facts: ClusterFacts, view: HaView, sids: Collection[str]) -> tuple[RuleChange, ...]:
-    """Return what becomes of the rules that name these guests, once they are out of HA.
+    """Return the changes to the rules that are needed when the resources in *sids* are removed from HA.
 
-    One that is left with too few guests is removed. One that the HA manager would drop stays as it is: ``ha-manager``
-    takes no change of it. Rules among guests come first: they are what the others have to fit.
+    A rule with too few remaining resources is removed. A rule that the CRM would drop is left unchanged, because
+    ``ha-manager`` refuses to change it. Resource affinity rules come first, because the others must be consistent with
+    them.
     """
     managed = frozenset(view.resources or ()).difference(sids)
-    found = []
+    changes = []
     for name, before in rules(view).items() if not view.groups else ():
         if not frozenset(sids).isdisjoint(before.guests):
-            left = tuple(sid for sid in before.guests if sid in managed)
-            after = replace(before, guests=left) if len(left) >= _LEAST.get(before.type, 1) else None
-            strange = tuple(sid for sid in before.guests if sid not in (view.resources or {}))
-            found.append(RuleChange(name, before, after, strange))
-    _, dropped, _ = followed(with_rules(facts, view, {one.name: one.after for one in found}))
+            remaining = tuple(sid for sid in before.guests if sid in managed)
+            after = replace(before, guests=remaining) if len(remaining) >= _LEAST.get(before.type, 1) else None
+            unmanaged = tuple(sid for sid in before.guests if sid not in (view.resources or {}))
+            changes.append(RuleChange(name, before, after, unmanaged))
+    _, dropped, _ = followed(with_rules(facts, view, {rule.name: rule.after for rule in changes}))
     names = {name for kind, name in dropped if kind is not RuleKind.GROUP}
-    kept = (one for one in found if one.name not in names)
-    return tuple(sorted(kept, key=lambda one: (one.before.type != RuleKind.RESOURCE_AFFINITY, one.name)))
+    kept = (rule for rule in changes if rule.name not in names)
+    return tuple(sorted(kept, key=lambda rule: (rule.before.type != RuleKind.RESOURCE_AFFINITY, rule.name)))
 
 
 def _change(name: str, before: RuleSettings | None, after: RuleSettings | None, through: str, suffix: str = "") -> Step:
     group = (after or before or RuleSettings(RuleKind.GROUP, (), ())).type == RuleKind.GROUP
-    word = "group" if group else "rule"
+    noun = "group" if group else "rule"
     verb = "remove" if after is None else "create" if before is None else "change"
-    is_as = partial(is_set, name=name, group=group)
+    has_settings = partial(is_set, name=name, group=group)
     return Step(
-        id=f"{word}/{name}{suffix}",
-        title=f"{verb} HA {word} {name}{f': {told(after)}' if after else ''}",
+        id=f"{noun}/{name}{suffix}",
+        title=f"{verb} HA {noun} {name}{f': {told(after)}' if after else ''}",
         reads=READS,
-        gate=(partial(cluster_health.pmxcfs_writable, node=through), partial(is_as, wanted=before)),
+        gate=(partial(cluster_health.pmxcfs_writable, node=through), partial(has_settings, wanted=before)),
         act=(Command(through, _argv(name, before, after, group=group), _SECONDS),),
-        done=(partial(is_as, wanted=after),),
+        done=(partial(has_settings, wanted=after),),
         settled=() if group or after is None else (partial(is_followed, name=name),),
         timeout=_WITHIN,
     )
@@ -124,40 +125,40 @@ def _change(name: str, before: RuleSettings | None, after: RuleSettings | None, 
 def _argv(name: str, before: RuleSettings | None, after: RuleSettings | None, *, group: bool) -> tuple[str, ...]:
     if after is None:
         return ("ha-manager", "groupremove", name) if group else ("ha-manager", "rules", "remove", name)
-    there = _words(before) if before else {}
+    current = _words(before) if before else {}
     wanted = _words(after)
-    if "affinity" in there and "affinity" not in wanted:
+    if "affinity" in current and "affinity" not in wanted:
         wanted["affinity"] = POSITIVE
-    changed = tuple(f"--{option}={value}" for option, value in wanted.items() if there.get(option) != value)
-    gone = [option for option in there if option not in wanted]
+    changed = tuple(f"--{option}={value}" for option, value in wanted.items() if current.get(option) != value)
+    deleted = [option for option in current if option not in wanted]
     verb = "set" if before else "add"
     head = ("ha-manager", f"group{verb}", name) if group else ("ha-manager", "rules", verb, after.type, name)
-    return (*head, *changed, *(("--delete", ",".join(gone)) if gone else ()))
+    return (*head, *changed, *(("--delete", ",".join(deleted)) if deleted else ()))
 
 
 def _words(settings: RuleSettings) -> dict[str, str]:
-    """Return settings as ``ha-manager`` takes them."""
+    """Return the settings as options for ``ha-manager``."""
     guests = {"resources": ",".join(settings.guests)} if settings.guests else {}
     nodes = {"nodes": ",".join(f"{node}:{priority}" if priority else node for node, priority in settings.nodes)}
     return guests | (nodes if settings.nodes else {}) | dict(settings.options)
 
 
 def told(settings: RuleSettings) -> str:
-    """Return what a rule or group asks for, in a clause."""
+    """Return a clause that describes what a rule or group requires."""
     options = dict(settings.options)
-    off = " (disabled)" if "disable" in options else ""
+    disabled_note = " (disabled)" if "disable" in options else ""
     guests = ", ".join(settings.guests)
     if settings.type == RuleKind.RESOURCE_AFFINITY:
-        return f"keep {guests} {'apart' if options.get('affinity') == NEGATIVE else 'together'}{off}"
+        return f"keep {guests} {'apart' if options.get('affinity') == NEGATIVE else 'together'}{disabled_note}"
     guests = guests or "the group's resources"
     strict = bool({"strict", "restricted"} & options.keys())
     if options.get("affinity") == NEGATIVE:
-        return f"{'never run' if strict else 'avoid running'} {guests} on {_ranked(settings)}{off}"
-    return f"run {guests} {'only' if strict else 'preferably'} on {_ranked(settings)}{off}"
+        return f"{'never run' if strict else 'avoid running'} {guests} on {_ranked(settings)}{disabled_note}"
+    return f"run {guests} {'only' if strict else 'preferably'} on {_ranked(settings)}{disabled_note}"
 
 
 def _ranked(settings: RuleSettings) -> str:
-    """Return the nodes, the best first, those that are alike together."""
+    """Describe the nodes by decreasing priority, joining those of equal priority with "or"."""
     classes: dict[int, list[str]] = {}
     for node, priority in settings.nodes:
         classes.setdefault(priority, []).append(node)

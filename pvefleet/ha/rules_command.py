@@ -1,4 +1,4 @@
-"""What the commands about HA rules and groups are told, as a wish."""
+"""Validate the options of the commands for HA rules and groups, and build their procedures."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def wish(
     on: bool = False,
     failback: str = "",
 ) -> RuleWish:
-    """Return what is wanted; raise UsageError where the words contradict one another."""
+    """Return the request that these options describe. Raise UsageError if they contradict each other."""
     _one_of(prefer=prefer, avoid=avoid, together=together, apart=apart)
     _one_of(strict=strict, no_strict=no_strict)
     _one_of(off=off, on=on)
@@ -56,7 +56,7 @@ def wish(
 
 
 def add(rule: str, wanted: RuleWish) -> AddRule:
-    """Return the procedure that makes a rule: it has to say whom it is about, and where or with whom they are to be."""
+    """Return the procedure that creates a rule. The request must have resources and a node or resource affinity."""
     if not wanted.guests:
         raise UsageError("the HA rule has no resources", hint="select them with --guests")
     if not (wanted.prefer or wanted.avoid or wanted.affinity):
@@ -74,7 +74,7 @@ def change(rule: str, wanted: RuleWish) -> SetRule:
 
 
 def add_group(group: str, wanted: RuleWish) -> AddGroup:
-    """Return the procedure that makes a group."""
+    """Return the procedure that creates a group."""
     if not (wanted.prefer or wanted.avoid):
         raise UsageError("the HA group has no nodes", hint="pass --prefer NODES or --avoid NODES")
     return AddGroup(_name(group), wanted)
@@ -89,7 +89,7 @@ def change_group(group: str, wanted: RuleWish) -> SetGroup:
 
 
 def _name(text: str) -> str:
-    """Return the name of a rule or group, as Proxmox VE allows it."""
+    """Return *text* if Proxmox VE accepts it as the name of a rule or group. Otherwise raise UsageError."""
     if not _NAME.fullmatch(text):
         hint = "use a letter followed by one or more letters, digits, - or _"
         raise UsageError(f"{text!r} is not a valid name for an HA rule or group", hint=hint)

@@ -1,4 +1,4 @@
-"""``ha.status``: what HA does, and which guests it could start nowhere else."""
+"""``ha.status``: the state of HA, and the resources that HA could not start on another node."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from pvefleet.ha.checks import ha_report
 from pvefleet.ha.ha_placement import held
 
 _GUESTS = (Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG)
-"""All of it files: what storages say of themselves can take seconds, and is left to ``cluster.check``."""
+"""Sections that only read files. The status of storages can take seconds to read and is left to ``cluster.check``."""
 
 
 def ha_status(fleet: Fleet) -> HaReport:
@@ -28,9 +28,9 @@ def ha_status(fleet: Fleet) -> HaReport:
 
 
 def with_best_practices(facts: ClusterFacts) -> HaReport:
-    """Return the same of facts that were read."""
+    """Build the report of ``ha.status`` from *facts*, including the best-practice findings."""
     report, members = ha_report(facts), membership(facts)
     ha = ha_view(facts, members)
     cover = cover_findings(view(facts), ha, held(ha), facts.cluster or facts.here or "cluster")
-    copies = [one for one in cover if one.code == HA_NODE_WITHOUT_COPY]
-    return replace(report, **common(facts, [*report.findings, *best_practices(facts, members), *copies]))
+    missing_replicas = [finding for finding in cover if finding.code == HA_NODE_WITHOUT_COPY]
+    return replace(report, **common(facts, [*report.findings, *best_practices(facts, members), *missing_replicas]))

@@ -1,8 +1,9 @@
-"""HA disarmed by stopping its services in order: all there is before Proxmox VE 9.2, and while one node is older.
+"""Disarming HA by stopping its services in order. This is the only method while any node is older than Proxmox VE 9.2.
 
-First every agent (``pve-ha-lrm``): the manager freezes its guests, and it lets go of its watchdog. Then the managers
-(``pve-ha-crm``), the one in office last: without it an agent waits for ever, and its watchdog stays armed. They are
-disabled as well: a node that reboots or is updated would start them, and reset itself in the middle of the work.
+First all LRMs (``pve-ha-lrm``) are stopped: the CRM freezes their resources, and each LRM releases its watchdog. Then
+the CRMs (``pve-ha-crm``) are stopped, the master last: without a master, an LRM would wait forever with its watchdog
+armed. The services are also disabled. Otherwise a reboot or an update would start them, and the node could fence itself
+in the middle of the work.
 """
 
 from __future__ import annotations
@@ -20,18 +21,18 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 
 AGENT, MANAGER = "pve-ha-lrm", "pve-ha-crm"
 _DISARMS_SINCE = (9, 2)
-"""The first release of Proxmox VE whose manager can be told to disarm HA (pve-ha-manager 5.1.3)."""
+"""The first release of Proxmox VE whose CRM supports ``disarm-ha`` (pve-ha-manager 5.1.3)."""
 _SECONDS, _AGENT_SECONDS, _MANAGER_SECONDS = 15.0, 90.0, 70.0
-"""An agent that stops has its guests frozen within three rounds of 10 s; a manager is given 65 s by its unit."""
+"""A stopping LRM has its resources frozen within three cycles of 10 s. The CRM's unit allows it 65 s to stop."""
 _ROUNDS = "25"
-"""Seconds in which an agent that lives has renewed its lock twice."""
+"""The seconds in which a running LRM renews its lock twice."""
 
 _STOP_MANAGER = """\
 set -u
 held() {
   find /etc/pve/priv/lock -maxdepth 1 -name 'ha_agent_*_lock' -mmin -60 -printf '%f %T@\\n'
 }
-# An agent gives its lock up when it has let go of its watchdog. The lock that a dead one has left is never renewed.
+# An LRM releases its lock after it has released its watchdog. The lock of a dead LRM is never renewed.
 before=$(held)
 if [ -n "$before" ]; then
   sleep "$1"
@@ -45,24 +46,24 @@ systemctl disable --now pve-ha-crm
 
 
 def can_be_told(facts: ClusterFacts) -> bool:
-    """Has every node a release whose manager can be told to disarm HA? Any of them may become the manager."""
+    """Return whether every responding node supports ``disarm-ha``. Any node may become the master."""
     return all(node.version.value and not is_older(node.version.value.version) for node in facts.responding_nodes)
 
 
 def is_older(version: str) -> bool:
-    """Is this a release of Proxmox VE whose manager cannot be told?"""
+    """Return whether this version of Proxmox VE is too old to support ``disarm-ha``."""
     return tuple(int(part) for part in version.split(".")[:2] if part.isdigit()) < _DISARMS_SINCE
 
 
 def order(facts: ClusterFacts) -> tuple[str, ...]:
-    """Return the members in the order in which their services are stopped: the manager's node last."""
+    """Return the online nodes in the order in which their HA services are stopped: the master last."""
     view = ha_view(facts, membership(facts))
     master = view.manager.master_node if view.manager else None
     return tuple(sorted(expected.present(facts), key=lambda name: (name == master, name)))
 
 
 def stop(nodes: Sequence[str]) -> tuple[Command, ...]:
-    """Return what stops the services of *nodes*, which are in their order. All agents stop at the same time."""
+    """Return the commands that stop the HA services on *nodes*, in that order. All LRMs stop at the same time."""
     line = f"systemctl disable --now {MANAGER} (after all LRMs have stopped)"
     argv = ("/bin/sh", "-c", _STOP_MANAGER, "pvefleet-disarm", _ROUNDS)
     return (
@@ -73,50 +74,53 @@ def stop(nodes: Sequence[str]) -> tuple[Command, ...]:
 
 
 def start(nodes: Sequence[str]) -> tuple[Command, ...]:
-    """Return what starts them again, in the reverse order."""
+    """Return the commands that start the HA services on *nodes* again, in reverse order."""
     units = ((unit, node) for unit in (MANAGER, AGENT) for node in reversed(nodes))
     return tuple(Command(node, ("systemctl", "enable", "--now", unit), _SECONDS) for unit, node in units)
 
 
 def resting(facts: ClusterFacts, view: HaView) -> tuple[str, ...]:
-    """Return the members whose agents were stopped in good order."""
-    here = expected.present(facts)
-    return tuple(agent.name for agent in view.agents if agent.name in here and rests(agent))
+    """Return the online nodes whose LRM was stopped cleanly."""
+    online = expected.present(facts)
+    return tuple(lrm.name for lrm in view.agents if lrm.name in online and rests(lrm))
 
 
 def may_stop(facts: ClusterFacts) -> Verdict:
-    """Would every agent stop? It takes a manager that reports, and agents that do; some may rest already.
+    """Check that every LRM can stop: the master and all running LRMs update their status. Some may be stopped already.
 
-    An order that waits could have a guest moved by an agent that is on its way out: neither would come to its end.
+    The command queue must be empty. If a stopping LRM began a queued migration, neither the migration nor the stop
+    would finish.
     """
     view = ha_view(facts, membership(facts))
-    waiting = view.files.commands.value if view.files else None
-    if waiting is None:
+    queue = view.files.commands.value if view.files else None
+    if queue is None:
         return unmet("the CRM command queue could not be read")
-    if waiting.lines:
-        return unmet(f"the CRM has not processed this queued command yet: {waiting.lines[0]}")
-    unseen = next((agent.name for agent in view.agents if agent.units is None), None)
-    if unseen:
-        return unmet(_unseen(unseen))
-    still = set(resting(facts, view))
-    if not still:
+    if queue.lines:
+        return unmet(f"the CRM has not processed this queued command yet: {queue.lines[0]}")
+    unknown = next((lrm.name for lrm in view.agents if lrm.units is None), None)
+    if unknown:
+        return unmet(_unseen(unknown))
+    stopped_lrms = set(resting(facts, view))
+    if not stopped_lrms:
         return cluster_health.ha_settled(facts)
-    awake = [agent for agent in view.agents if agent.name not in still]
-    if awake and not view.managed:
-        return unmet(f"no CRM master is active, so the LRM on {awake[0].name} could not stop or release its watchdog")
-    silent = next((agent.name for agent in awake if not agent.fresh), None)
-    return unmet(f"the LRM on {silent} is not updating its status") if silent else MET
+    running_lrms = [lrm for lrm in view.agents if lrm.name not in stopped_lrms]
+    if running_lrms and not view.managed:
+        return unmet(
+            f"no CRM master is active, so the LRM on {running_lrms[0].name} could not stop or release its watchdog"
+        )
+    unresponsive = next((lrm.name for lrm in running_lrms if not lrm.fresh), None)
+    return unmet(f"the LRM on {unresponsive} is not updating its status") if unresponsive else MET
 
 
 def stopped(facts: ClusterFacts) -> Verdict:
-    """Does no HA service run any more, on any node, and nobody hold a watchdog?"""
+    """Check that the CRM and LRM are stopped on every node and that no watchdog is armed."""
     units = {node.name: node.ha.units.value if node.ha else None for node in facts.nodes}
-    unseen = next((name for name, one in units.items() if one is None), None)
-    if unseen:
-        return unmet(_unseen(unseen))
-    agents = [(AGENT, name, one.lrm) for name, one in units.items() if one]
-    managers = [(MANAGER, name, one.crm) for name, one in units.items() if one]
-    for unit, name, state in (*agents, *managers):
+    unknown = next((name for name, states in units.items() if states is None), None)
+    if unknown:
+        return unmet(_unseen(unknown))
+    lrms = [(AGENT, name, states.lrm) for name, states in units.items() if states]
+    crms = [(MANAGER, name, states.crm) for name, states in units.items() if states]
+    for unit, name, state in (*lrms, *crms):
         if state != "inactive":
             return unmet(f"{unit} on {name} is {state}")
     armed = cluster_health.armed_nodes(facts)
@@ -128,11 +132,11 @@ def _unseen(node: str) -> str:
 
 
 def started(facts: ClusterFacts) -> Verdict:
-    """Does every member's agent run? One that is still on its way out does not."""
-    here = expected.present(facts)
-    for agent in ha_view(facts, membership(facts)).agents:
-        if agent.name in here and agent.units is None:
-            return unmet(_unseen(agent.name))
-        if agent.name in here and agent.units and agent.units.lrm != "active":
-            return unmet(f"{AGENT} on {agent.name} is {agent.units.lrm}")
+    """Check that the LRM is active on every online node. An LRM that is still stopping does not count."""
+    online = expected.present(facts)
+    for lrm in ha_view(facts, membership(facts)).agents:
+        if lrm.name in online and lrm.units is None:
+            return unmet(_unseen(lrm.name))
+        if lrm.name in online and lrm.units and lrm.units.lrm != "active":
+            return unmet(f"{AGENT} on {lrm.name} is {lrm.units.lrm}")
     return MET

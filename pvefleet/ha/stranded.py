@@ -1,4 +1,4 @@
-"""Guests that HA does no more for: given up (``error``), or without a node that may take them (``recovery``)."""
+"""Analysis of stuck HA resources: those in state ``error``, and those in ``recovery`` without an eligible node."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ READS = frozenset(
 
 
 class Trouble(StrEnum):
-    """Why HA does no more for a guest, in the manager's words for states."""
+    """The CRM states in which a resource is stuck."""
 
     ERROR = "error"
     RECOVERY = "recovery"
@@ -41,13 +41,13 @@ class Trouble(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Stranded:
-    """A guest in trouble.
+    """An HA resource that may need recovery.
 
     Attributes:
-        trouble: None where HA deals with it as usual.
-        state: the manager's word; empty where it does not know the guest.
-        place: the node where the manager has it, which is not always the one that has its configuration.
-        failed: where it did not start.
+        trouble: the state in which the resource is stuck; None if HA manages it normally.
+        state: the state in the manager status; empty if the CRM does not know the resource.
+        place: the node on which the CRM expects the guest. It may differ from the node that has its configuration.
+        failed: the nodes on which the guest failed to start.
     """
 
     ha: HaView
@@ -60,30 +60,30 @@ class Stranded:
 
     @property
     def sid(self) -> str:
-        """What HA calls it."""
+        """The resource ID."""
         return sid_of(self.guest)
 
     @property
     def shown(self) -> str:
-        """What an operator knows it by."""
+        """The label for the operator: the resource ID and the guest's name."""
         return f"{self.sid} {self.guest.name or ''}".rstrip()
 
     @property
     def astray(self) -> bool:
-        """Has it been moved by hand? HA looks for it where it was."""
+        """Whether the guest was moved manually, so that HA still looks for it on its old node."""
         return self.trouble is Trouble.ERROR and self.place != self.guest.node
 
 
 def stranded(facts: ClusterFacts, text: str) -> Stranded:
-    """Return how HA deals with the one guest that is called so; *facts* hold :data:`READS`."""
+    """Return the HA state of the single guest that the selector *text* matches. Requires :data:`READS`."""
     ha = ha_view(facts, membership(facts))
-    found = choose(facts, parse(text)).guests
-    if ha.resources is None or ha.manager is None or not found:
+    guests = choose(facts, parse(text)).guests
+    if ha.resources is None or ha.manager is None or not guests:
         raise Refused("the HA status or the guest list could not be read")
-    if len(found) > 1:
-        numbers = ", ".join(str(one.vmid) for one in found)
+    if len(guests) > 1:
+        numbers = ", ".join(str(match.vmid) for match in guests)
         raise UsageError(f"{text} matches several guests: {numbers}", hint="recover one guest at a time")
-    (guest,) = found
+    (guest,) = guests
     resource, service = ha.resources.get(sid_of(guest)), ha.services.get(sid_of(guest))
     if resource is None:
         raise not_an_ha_resource(guest.vmid)
@@ -101,12 +101,12 @@ def stranded(facts: ClusterFacts, text: str) -> Stranded:
 
 @dataclass(frozen=True, slots=True)
 class Widening:
-    """What the rules and groups would be that let a guest run again.
+    """A relaxation of rules and groups that lets HA recover a guest.
 
     Attributes:
-        target: the node where HA would start it then.
-        lacks: why it would not run there, a clause; empty where nothing speaks against it.
-        loses: would it go on from a copy of its disks, without what it has written since?
+        target: the node on which HA would then start the guest.
+        lacks: a clause that explains why the guest could not run there; empty if nothing blocks it.
+        loses: whether the guest would start from a replica and lose its unreplicated data.
     """
 
     changes: tuple[RuleChange, ...]
@@ -116,76 +116,77 @@ class Widening:
 
 
 def widening(facts: ClusterFacts, one: Stranded) -> Widening | None:
-    """Return the least that has to change in the rules; None where they are not what keeps the guest off.
+    """Return the smallest change of rules that lets HA recover the guest, or None if the rules are not the cause.
 
-    One rule that is enough alone comes before all of them together.
+    A change of a single rule is preferred to a change of all rules together.
     """
-    now = estimate(facts, one.ha).outcomes.get(one.sid)
-    if now is None or now.fate is not Fate.STUCK:
+    current = estimate(facts, one.ha).outcomes.get(one.sid)
+    if current is None or current.fate is not Fate.STUCK:
         return None
-    held = [tuple(_widened(facts, one.ha, rule)) for rule in _holding(one.ha, one.sid)]
-    single = [(change,) for changes in held for change in changes]
-    found = []
-    for changes in (*single, *((tuple(first for first, *_ in held),) if len(held) > 1 else ())):
+    options_per_rule = [tuple(_widened(facts, one.ha, rule)) for rule in _holding(one.ha, one.sid)]
+    single = [(change,) for changes in options_per_rule for change in changes]
+    relaxations = []
+    for changes in (*single, *((tuple(first for first, *_ in options_per_rule),) if len(options_per_rule) > 1 else ())):
         outcome = estimate(facts, _with(facts, one.ha, changes)).outcomes.get(one.sid)
         if outcome and outcome.fate is Fate.RECOVERED:
-            lacks, loses = _lacks(facts, one.guest, outcome.target)
-            found.append(Widening(changes, outcome.target, lacks, loses))
-    return min(found, key=lambda way: (bool(way.lacks), way.loses), default=None)
+            blocker, loses_data = _lacks(facts, one.guest, outcome.target)
+            relaxations.append(Widening(changes, outcome.target, blocker, loses_data))
+    return min(relaxations, key=lambda relaxation: (bool(relaxation.lacks), relaxation.loses), default=None)
 
 
 def _holding(ha: HaView, sid: str) -> Iterator[Constraint]:
-    """Yield the rules and groups in force that can keep a guest off a node."""
-    every, _, bound = followed(ha)
-    for one in every:
-        if one.key in bound and (sid in one.resources or sid in bound[one.key]):
-            among = one.kind is RuleKind.RESOURCE_AFFINITY
-            if (among and one.positive is False) or (not among and one.strict):
-                yield one
+    """Yield the active rules and groups that can exclude the resource from a node."""
+    all_rules, _, bound = followed(ha)
+    for rule in all_rules:
+        if rule.key in bound and (sid in rule.resources or sid in bound[rule.key]):
+            is_resource_rule = rule.kind is RuleKind.RESOURCE_AFFINITY
+            if (is_resource_rule and rule.positive is False) or (not is_resource_rule and rule.strict):
+                yield rule
 
 
 def _widened(facts: ClusterFacts, ha: HaView, rule: Constraint) -> Iterator[RuleChange]:
-    """Yield what a rule could be instead: among guests switched off; about nodes a mere wish, or with one node more.
+    """Yield the possible relaxations of a rule.
 
-    HA chooses any node once it may. One node more is for a guest that has its disks there alone.
+    A resource affinity rule is disabled. A node affinity rule or group is made non-strict, after which HA may choose
+    any node, or it gets one more node, which suits a guest whose disks exist only there.
     """
     before = (groups if rule.kind is RuleKind.GROUP else rules)(ha)[rule.name]
-    strange = tuple(sid for sid in before.guests if sid not in (ha.resources or {}))
+    unmanaged = tuple(sid for sid in before.guests if sid not in (ha.resources or {}))
     if rule.kind is RuleKind.RESOURCE_AFFINITY:
-        yield RuleChange(rule.name, before, before.with_options({"disable": "1"}), strange)
+        yield RuleChange(rule.name, before, before.with_options({"disable": "1"}), unmanaged)
         return
-    yield RuleChange(rule.name, before, before.with_options({"strict": "", "restricted": ""}), strange)
+    yield RuleChange(rule.name, before, before.with_options({"strict": "", "restricted": ""}), unmanaged)
     if rule.positive:
-        least = min((priority for _, priority in before.nodes), default=0)
+        lowest = min((priority for _, priority in before.nodes), default=0)
         names = {node.name: node.pve_name for node in facts.nodes}
         for node in sorted((ha.available or frozenset()).difference(rule.wanted(ha.nodes))):
-            nodes = tuple(sorted((*before.nodes, (names.get(node, node), least))))
-            yield RuleChange(rule.name, before, replace(before, nodes=nodes), strange)
+            nodes = tuple(sorted((*before.nodes, (names.get(node, node), lowest))))
+            yield RuleChange(rule.name, before, replace(before, nodes=nodes), unmanaged)
 
 
 def _with(facts: ClusterFacts, ha: HaView, changes: Sequence[RuleChange]) -> HaView:
-    for one in changes:
-        if one.before.type == RuleKind.GROUP:
-            ha = with_group(facts, ha, one.name, one.after, {})
+    for change in changes:
+        if change.before.type == RuleKind.GROUP:
+            ha = with_group(facts, ha, change.name, change.after, {})
         else:
-            ha = with_rules(facts, ha, {one.name: one.after})
+            ha = with_rules(facts, ha, {change.name: change.after})
     return ha
 
 
 def _lacks(facts: ClusterFacts, guest: Guest, target: str) -> tuple[str, bool]:
-    """Return what keeps a guest from running on a node, and whether it would go on from a copy there.
+    """Return why the guest could not run on *target*, and whether it would start from a replica there.
 
-    HA looks at neither: it moves the configuration, and the guest ends in error there.
+    HA checks neither: it moves the configuration, and a guest that cannot start ends in state ``error`` there.
     """
-    wanted = needs_of(facts, guest)
-    if isinstance(wanted, Doubt):
-        return wanted.why, False
+    requirements = needs_of(facts, guest)
+    if isinstance(requirements, Doubt):
+        return requirements.why, False
     fit = can_recover(facts, guest, target)
-    return ("", bool(wanted.disks)) if fit.may_try else (fit.why, False)
+    return ("", bool(requirements.disks)) if fit.may_try else (fit.why, False)
 
 
 def reasons(facts: ClusterFacts, one: Stranded) -> Iterator[str]:
-    """Yield what the cluster itself shows of why the guest is in trouble, a clause each."""
+    """Yield a clause for each cause of the resource's problem that the cluster's state shows."""
     if one.trouble is Trouble.RECOVERY:
         yield f"{one.place} was fenced"
         outcome = estimate(facts, one.ha).outcomes.get(one.sid)

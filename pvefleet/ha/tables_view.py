@@ -1,4 +1,4 @@
-"""Tables of HA: guests, rules, groups, nodes."""
+"""The tables of HA resources, rules, groups and nodes."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ _NOTHING = ("-", "unseen")
 
 
 def verdict_word(verdict: Verdict) -> str:
-    """Return a verdict in words."""
+    """Return the display label for a verdict."""
     return verdict.value.replace("-", " ")
 
 
@@ -51,12 +51,12 @@ def state_label(state: str) -> str:
 
 
 def ago(seconds: float) -> str:
-    """Return an age as an operator says it."""
+    """Format an age as "... ago", or as "... in the future" if it is negative."""
     return f"{age(seconds)} ago" if seconds >= 0 else f"{age(-seconds)} in the future"
 
 
 def print_services(services: Sequence[HaServiceRow], console: Console) -> None:
-    """Print one line per guest; on narrow terminals the less urgent columns go first."""
+    """Print one line per resource. On a narrow terminal, the less important columns are dropped first."""
     columns = [
         Column("RESOURCE"),
         Column("STATE"),
@@ -76,7 +76,7 @@ def print_services(services: Sequence[HaServiceRow], console: Console) -> None:
             _where(row),
             row.requested or _NOTHING,
             _verdict(row.verdict),
-            ", ".join(place.name for place in row.placements) or _NOTHING,
+            ", ".join(placement.name for placement in row.placements) or _NOTHING,
             _number(row.max_restart, _NOTHING),
             _number(row.max_relocate, _NOTHING),
             _yes(row.failback),
@@ -88,7 +88,7 @@ def print_services(services: Sequence[HaServiceRow], console: Console) -> None:
 
 
 def print_rules(rules: Sequence[HaRuleRow], console: Console) -> None:
-    """Print one line per rule: what it says, and whether it is so."""
+    """Print one line per rule, with its definition and whether it is satisfied."""
     columns = [
         Column("RULE"),
         Column("DEFINITION"),
@@ -127,7 +127,7 @@ def print_groups(groups: Sequence[HaGroupRow], console: Console) -> None:
 
 
 def print_placements(services: Sequence[HaServiceRow], console: Console, *, heading: str) -> None:
-    """Print one line for each guest and each rule or group that speaks of it, whose names stand below *heading*."""
+    """Print one line for each resource and each rule or group that applies to it. *heading* titles the rule column."""
     columns = [
         Column("RESOURCE"),
         Column("NODE"),
@@ -136,15 +136,15 @@ def print_placements(services: Sequence[HaServiceRow], console: Console, *, head
         Column("REASON", gives=1, below=True),
     ]
     rows: list[list[Cell]] = [
-        [row.sid, _where(row), place.name, _verdict(place.verdict), (place.reason, "unseen")]
+        [row.sid, _where(row), placement.name, _verdict(placement.verdict), (placement.reason, "unseen")]
         for row in services
-        for place in row.placements
+        for placement in row.placements
     ]
     print_rows(columns, rows, console)
 
 
 def print_nodes(nodes: Sequence[HaNodeRow], console: Console) -> None:
-    """Print one line per node: what the manager, the agent and the watchdog say."""
+    """Print one line per node, with its state according to the CRM, its LRM and its watchdog."""
     columns = [
         Column("NODE"),
         Column("STATUS"),
@@ -184,8 +184,8 @@ def _where(row: HaServiceRow) -> Cell:
         return _NOTHING
     if row.target is None:
         return row.node
-    taken = f" for {age(row.moving_seconds)}" if row.moving_seconds is not None else ""
-    return f"{row.node} -> {row.target}{taken}"
+    duration = f" for {age(row.moving_seconds)}" if row.moving_seconds is not None else ""
+    return f"{row.node} -> {row.target}{duration}"
 
 
 def _verdict(verdict: Verdict | None) -> Cell:
@@ -210,16 +210,16 @@ def _says(row: HaRuleRow) -> str:
         strict, loose = (
             ("never on", "preferably not on") if row.affinity == "negative" else ("only on", "preferably on")
         )
-        word = strict if row.strict else loose
-        return f"{guests} {word} {_nodes(row.nodes)}"
+        relation = strict if row.strict else loose
+        return f"{guests} {relation} {_nodes(row.nodes)}"
     if row.kind is RuleKind.RESOURCE_AFFINITY:
-        words = {"positive": "together", "negative": "apart"}
-        return f"{guests} {words.get(row.affinity or '', row.affinity or '?')}"
+        relations = {"positive": "together", "negative": "apart"}
+        return f"{guests} {relations.get(row.affinity or '', row.affinity or '?')}"
     return f"{guests} ({row.type})"
 
 
 def _nodes(nodes: Sequence[NodePriority]) -> str:
-    return " ".join(f"{one.node}:{one.priority}" if one.priority else one.node for one in nodes)
+    return " ".join(f"{entry.node}:{entry.priority}" if entry.priority else entry.node for entry in nodes)
 
 
 def _agent_style(word: str) -> str:

@@ -1,4 +1,4 @@
-"""``ha.status``, ``ha.rules`` and ``ha.groups`` as text, and HA in one line."""
+"""Text output of ``ha.status``, ``ha.rules`` and ``ha.groups``, and the one-line summary of HA."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ _MOST_REASONS = 8
 
 
 def print_ha(report: HaReport, console: Console) -> None:
-    """Print the dashboard: HA as a whole, groups, guests, rules, nodes, findings."""
+    """Print the HA dashboard: the overall state, groups, resources, rules, nodes and findings."""
     _print_head(report, console)
     if report.groups:
         console.print()
@@ -73,7 +73,7 @@ def print_ha(report: HaReport, console: Console) -> None:
 
 
 def print_ha_rules(report: HaRulesReport, console: Console) -> None:
-    """Print the rules, then every guest that a rule speaks of."""
+    """Print the rules, then every resource to which a rule applies."""
     if report.rules:
         print_rules(report.rules, console)
         console.print()
@@ -85,7 +85,7 @@ def print_ha_rules(report: HaRulesReport, console: Console) -> None:
 
 
 def print_ha_groups(report: HaGroupsReport, console: Console) -> None:
-    """Print the groups, then every guest that names one."""
+    """Print the groups, then every resource that is in a group."""
     if report.groups:
         print_groups(report.groups, console)
         console.print()
@@ -101,7 +101,7 @@ def print_ha_groups(report: HaGroupsReport, console: Console) -> None:
 
 
 def ha_text(summary: HaSummary) -> Text:
-    """Return HA in one line: armed or not, the manager, the guests by state, violated rules."""
+    """Return the one-line summary of HA: its state, the master, the resources by state, and rule violations."""
     text = _state(summary)
     if summary.state in (HaState.UNKNOWN, HaState.NEVER_USED, HaState.IDLE):
         return text
@@ -116,7 +116,7 @@ def ha_text(summary: HaSummary) -> Text:
 
 
 def _print_reasons(rows: Sequence[HaGroupRow | HaRuleRow], console: Console) -> None:
-    """Print why rules are not quite satisfied; those that are violated or dropped are findings."""
+    """Print the reasons for best-effort and unknown verdicts. Violated and dropped rules are reported as findings."""
     unsure = [row for row in rows if row.verdict in (Verdict.BEST_EFFORT, Verdict.UNKNOWN)]
     lines = [f"{row.name}: {reason}" for row in unsure for reason in row.reasons]
     if len(lines) > _MOST_REASONS:
@@ -163,10 +163,10 @@ def _counts(summary: HaSummary, total: str) -> Text:
     if summary.services is None:
         return Text("unknown", "unseen")
     text = Text(total)
-    for at, one in enumerate(summary.states[:_MOST_STATES]):
-        text.append(": " if at == 0 else ", ")
-        text.append(f"{one.count} {one.state}", STATE_STYLE.get(one.state, "warn"))
-    rest = sum(one.count for one in summary.states[_MOST_STATES:])
+    for index, entry in enumerate(summary.states[:_MOST_STATES]):
+        text.append(": " if index == 0 else ", ")
+        text.append(f"{entry.count} {entry.state}", STATE_STYLE.get(entry.state, "warn"))
+    rest = sum(entry.count for entry in summary.states[_MOST_STATES:])
     if rest:
         text.append(f", {rest} other")
     return text

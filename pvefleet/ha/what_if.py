@@ -1,4 +1,4 @@
-"""``ha.what-if``: what would become of every guest if nodes were lost or drained, or there were another rule."""
+"""``ha.what-if``: predict the outcome for every guest if nodes fail or are drained, or if a rule is added."""
 
 from __future__ import annotations
 
@@ -42,12 +42,12 @@ _BY = {
     ): "HA uses the static scheduler, but some node sizes are unknown, so this estimate counts guests",
     ("dynamic", "basic"): "HA uses the dynamic scheduler, which cannot be predicted, so this estimate counts guests",
 }
-"""By what the manager goes by, and what was gone by here."""
+"""The description of the estimate, by the CRM's configured scheduler and the scheduler that was simulated."""
 
 
 @dataclass(frozen=True, slots=True)
 class Supposition:
-    """What is supposed: nodes, as an operator calls them, and a rule by its name; empty for none."""
+    """The scenario to simulate: nodes as the operator names them, and the name of a new rule (empty for none)."""
 
     lost: tuple[str, ...] = ()
     drained: tuple[str, ...] = ()
@@ -56,10 +56,10 @@ class Supposition:
 
 
 def what_if(facts: ClusterFacts, supposed: Supposition) -> WhatIfReport:
-    """Return what would become of the guests; *facts* hold HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM."""
+    """Simulate the scenario. Requires the HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM sections."""
     members = membership(facts)
-    now = then = ha_view(facts, members)
-    if facts.responding_nodes and (now.resources is None or now.available is None):
+    current = simulated = ha_view(facts, members)
+    if facts.responding_nodes and (current.resources is None or current.available is None):
         require_read(facts, "ha.files", "quorum", "members")
         raise Refused("the HA resources or the HA node states could not be read")
     aliases = {node.pve_name: node.name for node in facts.nodes}
@@ -70,18 +70,18 @@ def what_if(facts: ClusterFacts, supposed: Supposition) -> WhatIfReport:
     findings = [*unread_nodes(facts, members)]
     rule = ""
     if supposed.rule:
-        require_rules(now, supposed.rule)
-        if supposed.rule in rules(now):
+        require_rules(current, supposed.rule)
+        if supposed.rule in rules(current):
             raise UsageError(f"HA rule {supposed.rule} already exists", hint="choose another name for --add-rule")
-        settings = wished_rule(facts, now, supposed.rule, supposed.wish, None)
-        rule, then = told(settings), with_rules(facts, now, {supposed.rule: settings})
-        findings += conflict_findings(now, then, supposed.rule)
-    estimated = estimate.estimate(facts, then, lost=lost, drained=drained)
+        settings = wished_rule(facts, current, supposed.rule, supposed.wish, None)
+        rule, simulated = told(settings), with_rules(facts, current, {supposed.rule: settings})
+        findings += conflict_findings(current, simulated, supposed.rule)
+    estimated = estimate.estimate(facts, simulated, lost=lost, drained=drained)
     quorate = keeps_quorum(facts, lost)
-    fates = tuple(_fates(facts, then, estimated, lost, drained, quorate=quorate))
+    fates = tuple(_fates(facts, simulated, estimated, lost, drained, quorate=quorate))
     guests = tuple(fate for fate, _ in fates)
     findings += doubt_findings({fate.vmid: doubts for fate, doubts in fates}, report=True)
-    nodes = tuple(_nodes(facts, then, guests, lost | drained))
+    nodes = tuple(_nodes(facts, simulated, guests, lost | drained))
     findings += _findings(facts, guests, nodes, ", ".join(sorted(lost)), quorate=quorate)
     return WhatIfReport(
         **common(facts, findings),
@@ -89,20 +89,20 @@ def what_if(facts: ClusterFacts, supposed: Supposition) -> WhatIfReport:
         drained=tuple(sorted(drained)),
         rule=rule,
         scheduling=estimated.wanted,
-        estimate=tuple(_how(then, estimated)),
+        estimate=tuple(_how(simulated, estimated)),
         guests=guests,
         nodes=nodes,
     )
 
 
 def keeps_quorum(facts: ClusterFacts, lost: frozenset[str]) -> bool:
-    """Would the others have quorum? Where nobody could say what there is, nothing speaks against it."""
+    """Return whether the remaining nodes would be quorate without *lost*. True if the votes are unknown."""
     members = membership(facts)
     row = quorum_row(facts, members)
     if row.total is None or row.needed is None or not members.main:
         return True
-    gone = sum(peer.votes for peer in members.peers if peer.name in lost and peer.nodeid in members.main.members)
-    return row.total - gone >= row.needed
+    lost_votes = sum(peer.votes for peer in members.peers if peer.name in lost and peer.nodeid in members.main.members)
+    return row.total - lost_votes >= row.needed
 
 
 def _fates(
@@ -144,8 +144,8 @@ def _fates(
 def _beside_ha(guest: Guest, lost: frozenset[str]) -> Outcome:
     runs = guest.state is GuestState.RUNNING
     if guest.node in lost:
-        why = f"fail over with {PROGRAM} guest.failover {guest.node}" if runs else ""
-        return Outcome(Fate.LEFT, guest.node, "", runs=False, why=why)
+        advice = f"fail over with {PROGRAM} guest.failover {guest.node}" if runs else ""
+        return Outcome(Fate.LEFT, guest.node, "", runs=False, why=advice)
     return Outcome(Fate.LEFT, guest.node, guest.node, runs, why=f"move with {PROGRAM} guest.migrate" if runs else "")
 
 
@@ -154,24 +154,24 @@ def _nodes(facts: ClusterFacts, ha: HaView, guests: Sequence[GuestFate], gone: f
     running = {sid for sid, guest in known.items() if guest.state is GuestState.RUNNING}
     before = Counter(known[sid].node for sid in running)
     memory = {node.name: node.room.machinery.value for node in facts.responding_nodes if node.room}
-    came: Counter[str] = Counter()
-    left: Counter[str] = Counter()
+    arrivals: Counter[str] = Counter()
+    departures: Counter[str] = Counter()
     arriving: Counter[str] = Counter()
     leaving: Counter[str] = Counter()
-    for one in guests:
-        takes = size_of(known[one.sid]).memory
-        if one.runs and one.target and one.target != one.source:
-            came[one.target] += 1
-            arriving[one.target] += takes
-        if one.sid in running and one.target != one.source:
-            left[one.source] += 1
-            leaving[one.source] += takes
+    for fate in guests:
+        guest_memory = size_of(known[fate.sid]).memory
+        if fate.runs and fate.target and fate.target != fate.source:
+            arrivals[fate.target] += 1
+            arriving[fate.target] += guest_memory
+        if fate.sid in running and fate.target != fate.source:
+            departures[fate.source] += 1
+            leaving[fate.source] += guest_memory
     for node in sorted((ha.available or frozenset()) - gone):
         machinery = memory.get(node)
         yield NodeFate(
             name=node,
             guests_before=before[node],
-            guests_after=before[node] + came[node] - left[node],
+            guests_after=before[node] + arrivals[node] - departures[node],
             arriving=arriving[node],
             leaving=leaving[node],
             free=machinery.free if machinery else None,
@@ -186,14 +186,14 @@ def _findings(
         message = f"without {lost}, the remaining nodes would lose quorum" if lost else "the cluster is not quorate"
         yield REST_WITHOUT_QUORUM.finding(subject, message)
         return
-    stuck = [one for one in guests if one.fate is Fate.STUCK]
+    stuck = [guest for guest in guests if guest.fate is Fate.STUCK]
     if stuck:
-        names = shortened([one.sid for one in stuck])
+        names = shortened([guest.sid for guest in stuck])
         yield GUESTS_WITHOUT_NODE.finding(subject, f"HA would find no suitable node for {names}")
     for node in nodes:
         if not node.fits and node.free is not None:
-            more = size(node.arriving - node.leaving)
-            message = f"{node.name} would need {more} more memory for its guests, but has {size(node.free)} free"
+            needed = size(node.arriving - node.leaving)
+            message = f"{node.name} would need {needed} more memory for its guests, but has {size(node.free)} free"
             yield NODE_TOO_SMALL.finding(node.name, message)
 
 

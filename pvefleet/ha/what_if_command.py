@@ -1,4 +1,4 @@
-"""Read the cluster, and say what would become of its guests: ``ha.what-if``."""
+"""``ha.what-if``: validate the options, read the cluster, and run the simulation."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _READS = (Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION
 
 
 def suppose(fleet: Fleet, *, lost: str, drain: str, rule: str, wish: RuleWish) -> WhatIfReport:
-    """Return what would become of every guest; raise UsageError where nothing is supposed."""
+    """Return the report of ``ha.what-if``. Raise UsageError if no scenario is specified."""
     if not (lost or drain or rule):
         hint = "pass --lost NODE, --drain NODE, or --add-rule NAME with the rule's options"
         raise UsageError("no scenario to simulate was specified", hint=hint)
@@ -22,8 +22,8 @@ def suppose(fleet: Fleet, *, lost: str, drain: str, rule: str, wish: RuleWish) -
         add(rule, wish)
     elif wish != RuleWish():
         raise UsageError("rule options require --add-rule", hint="pass --add-rule NAME, or omit the rule options")
-    supposed = Supposition(_names(lost), _names(drain), rule, wish)
-    return what_if(fleet.facts(*_READS), supposed)
+    scenario = Supposition(_names(lost), _names(drain), rule, wish)
+    return what_if(fleet.facts(*_READS), scenario)
 
 
 def _names(text: str) -> tuple[str, ...]:

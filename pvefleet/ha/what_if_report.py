@@ -10,18 +10,18 @@ from pvefleet.ha.forecast import Fate
 
 @dataclass(frozen=True, slots=True)
 class GuestFate:
-    """What would become of one guest.
+    """The predicted outcome for one guest.
 
     Attributes:
-        sid: ``vm:100``.
-        vmid: its number.
-        name: its name; empty without one.
-        under_ha: is it under HA? HA leaves some of those alone as well.
-        source: the node that it is on.
-        target: the node where it would be; None: nowhere that lives.
+        sid: the resource ID, such as ``vm:100``.
+        vmid: the guest's ID.
+        name: the guest's name; empty if it has none.
+        under_ha: whether the guest is an HA resource. HA takes no action for some of those either.
+        source: the guest's current node.
+        target: the node on which the guest would end up; None if that is no online node.
         fate: see :class:`Fate`.
-        runs: would it run then?
-        why: what keeps it from where it should be, or who would have to help; empty where there is nothing to say.
+        runs: whether the guest would be running.
+        why: what blocks the guest's move, or the command that the operator would have to run; otherwise empty.
         unknown: the sources that were not read. If there are any, *fate* and *runs* only state what HA would try.
     """
 
@@ -39,12 +39,12 @@ class GuestFate:
 
 @dataclass(frozen=True, slots=True)
 class NodeFate:
-    """What a node that is left would have to run.
+    """The predicted load of a remaining node.
 
     Attributes:
-        guests_before, guests_after: how many run there.
-        arriving, leaving: memory of the guests that come and go, in bytes.
-        free: memory that guests could take there now, in bytes; None where it was not read.
+        guests_before, guests_after: the number of running guests on the node.
+        arriving, leaving: the memory of the guests that arrive and leave, in bytes.
+        free: the memory that is available to guests now, in bytes; None if it was not read.
     """
 
     name: str
@@ -56,21 +56,21 @@ class NodeFate:
 
     @property
     def fits(self) -> bool:
-        """Is there room, as far as anybody could see?"""
+        """Whether the node has enough free memory. True if its free memory is unknown."""
         return self.free is None or self.arriving - self.leaving <= self.free
 
 
 @dataclass(frozen=True, slots=True)
 class WhatIfReport(ClusterReport):
-    """The whole of ``ha.what-if``: an estimate.
+    """The report of ``ha.what-if``. All of its results are estimates.
 
     Attributes:
-        lost, drained: the nodes that are supposed to be so.
-        rule: the rule that is supposed to be there, in words; empty for none.
-        scheduling: how the HA manager compares nodes: ``basic``, ``static`` or ``dynamic``.
-        estimate: all of this is one; how it was made, and what it leaves out, a clause each.
-        guests: every guest under HA, and those beside it on the lost and drained nodes.
-        nodes: those that would take guests.
+        lost, drained: the nodes that fail and that are drained in the scenario.
+        rule: a description of the rule that the scenario adds; empty if it adds none.
+        scheduling: the CRM's scheduler: ``basic``, ``static`` or ``dynamic``.
+        estimate: clauses that describe how the estimate was made and what it ignores.
+        guests: all HA resources, and the non-HA guests on the lost and drained nodes.
+        nodes: the nodes that can receive guests.
     """
 
     lost: tuple[str, ...]

@@ -1,4 +1,4 @@
-"""Prints what would become of guests."""
+"""Print the report of ``ha.what-if``."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ _ALL_COLUMNS = 1000
 
 
 def print_what_if(report: WhatIfReport, console: Console) -> None:
-    """Print what is supposed, the guests that it concerns, and the nodes that would take them."""
-    supposed = [f"{node} fails" for node in report.lost] + [f"{node} is drained" for node in report.drained]
-    supposed += [f"new HA rule: {report.rule}"] if report.rule else []
-    lines = [("Scenario", Text("; ".join(supposed))), ("Estimate", Text("; ".join(report.estimate)))]
+    """Print the scenario, the affected guests, and the nodes that would receive them."""
+    scenario = [f"{node} fails" for node in report.lost] + [f"{node} is drained" for node in report.drained]
+    scenario += [f"new HA rule: {report.rule}"] if report.rule else []
+    lines = [("Scenario", Text("; ".join(scenario))), ("Estimate", Text("; ".join(report.estimate)))]
     print_heading(report, lines, console)
     console.print()
     wide = console.width >= _ALL_COLUMNS
-    shown = [one for one in report.guests if wide or one.fate is not Fate.STAYS]
+    shown = [guest for guest in report.guests if wide or guest.fate is not Fate.STAYS]
     _print_guests(shown, console)
     if others := len(report.guests) - len(shown):
         console.print(Text(f"{count(others, 'other HA resource')} would not move.", "unseen"))
@@ -37,7 +37,7 @@ def print_what_if(report: WhatIfReport, console: Console) -> None:
 def _print_guests(guests: Sequence[GuestFate], console: Console) -> None:
     columns = [Column("GUEST"), Column("FROM"), Column("TO"), Column("OUTCOME")]
     rows: list[list[Cell]] = [
-        [f"{one.sid} {one.name}".rstrip(), one.source, one.target or _NOWHERE, _what(one)] for one in guests
+        [f"{guest.sid} {guest.name}".rstrip(), guest.source, guest.target or _NOWHERE, _what(guest)] for guest in guests
     ]
     if rows:
         print_rows(columns, rows, console)
@@ -47,8 +47,10 @@ def _what(one: GuestFate) -> Cell:
     if one.fate is Fate.STUCK:
         return f"{'cannot move' if one.runs else 'stays down'}: {one.why}", "bad"
     if one.fate is Fate.LEFT:
-        what = f"{'down' if one.target is None else 'not moved'} ({'no HA action' if one.under_ha else 'non-HA guest'})"
-        return f"{what}: {one.why}" if one.why else what, "warn" if one.why else "unseen"
+        label = (
+            f"{'down' if one.target is None else 'not moved'} ({'no HA action' if one.under_ha else 'non-HA guest'})"
+        )
+        return f"{label}: {one.why}" if one.why else label, "warn" if one.why else "unseen"
     if one.fate is Fate.STAYS:
         return "not moved", "unseen"
     if one.unknown:
@@ -70,13 +72,13 @@ def _print_nodes(nodes: Sequence[NodeFate], console: Console) -> None:
     ]
     rows: list[list[Cell]] = [
         [
-            one.name,
-            str(one.guests_before),
-            str(one.guests_after),
-            _change(one),
-            ("?", "unseen") if one.free is None else size(one.free),
+            node.name,
+            str(node.guests_before),
+            str(node.guests_after),
+            _change(node),
+            ("?", "unseen") if node.free is None else size(node.free),
         ]
-        for one in nodes
+        for node in nodes
     ]
     if rows:
         console.print()
@@ -84,6 +86,6 @@ def _print_nodes(nodes: Sequence[NodeFate], console: Console) -> None:
 
 
 def _change(one: NodeFate) -> Cell:
-    more = one.arriving - one.leaving
-    text = f"{'+' if more >= 0 else '-'}{size(abs(more))}" if more else "-"
-    return text, "bad" if not one.fits else "" if more else "unseen"
+    delta = one.arriving - one.leaving
+    text = f"{'+' if delta >= 0 else '-'}{size(abs(delta))}" if delta else "-"
+    return text, "bad" if not one.fits else "" if delta else "unseen"
