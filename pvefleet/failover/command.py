@@ -28,8 +28,8 @@ def failover(
 
     *off* are ``NODE=HOW IT IS KNOWN``, where no BMC can prove that the node is off; :func:`moment` reads *died*.
     """
-    lost = _listed(fleet, "lost", lost, "specify the node that is down")
-    to = _listed(fleet, "to", to) if to else ""
+    lost = listed_node(fleet, "lost", lost, "specify the node that is down")
+    to = listed_node(fleet, "to", to) if to else ""
     if to == lost:
         raise UsageError(f"--to {to} is the failed node; choose another target node")
     monitor = LivenessMonitor(fleet, (lost,))
@@ -72,7 +72,7 @@ def travel(fleet: Fleet, kind: type[T], *, to: str, guests: str) -> T:
     from pvefleet.guests.selector import parse
 
     if to or kind.name != "guest.migrate":
-        to = _listed(fleet, "to", to, "specify the target node")
+        to = listed_node(fleet, "to", to, "specify the target node")
     if not guests:
         raise UsageError("--guests: specify the guests to move", hint="for example: --guests 100,200-220,web*")
     parse(guests)
@@ -84,12 +84,13 @@ def salvage(fleet: Fleet, *, node: str, guests: str) -> Salvage:
     from pvefleet.failover.salvage import Salvage
     from pvefleet.guests.selector import parse
 
-    node = _listed(fleet, "node", node, "specify the node that was down")
+    node = listed_node(fleet, "node", node, "specify the node that was down")
     parse(guests)
     return Salvage(node, guests)
 
 
-def _listed(fleet: Fleet, option: str, name: str, question: str = "") -> str:
+def listed_node(fleet: Fleet, option: str, name: str, question: str = "") -> str:
+    """Return the hosts.toml name of the node passed as ``--option``. *question* is the error text if it is missing."""
     names, key = [entry.name for entry in fleet.entries], key_of(name, fleet.entries)
     if key not in names:
         what = f"node {name} is not listed for this cluster in hosts.toml" if name else question

@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 
 from parsers.guest_conf import GuestSnapshot
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.status import GuestState
 from pvefleet.cluster.verdict import Verdict, failed_permanently
-from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -24,49 +21,12 @@ from pvefleet.findings.snapshots import (
 )
 from pvefleet.guests.guest_findings import of_machines, without_node
 from pvefleet.guests.guest_inventory import Guest, guest_inventory
-from pvefleet.guests.guest_list import choose
 from pvefleet.guests.guest_storages import volumes_of
-from pvefleet.guests.selector import parse
+from pvefleet.guests.selection import Meant, meant, only
 from pvefleet.guests.snapshot_disks import datasets, pools, view
 from pvefleet.snapshots.checks import taken_at
 
-
-@dataclass(frozen=True, slots=True)
-class Meant:
-    """The guests that a command line means, parted by what can be done to them.
-
-    Attributes:
-        templates: they are left out.
-        unclear: guests of which it is not known whether they run, where only running ones are wanted.
-        astray: guests of the cluster whose node is outside it, which are left out.
-        outside: guests of machines outside the cluster that the selector would fit, and does not mean.
-    """
-
-    guests: tuple[Guest, ...]
-    templates: tuple[Guest, ...]
-    unclear: tuple[Guest, ...]
-    astray: tuple[Guest, ...] = ()
-    outside: tuple[Guest, ...] = ()
-
-
-def meant(facts: ClusterFacts, selector: str, on: Sequence[str], *, only_running: bool = False) -> Meant:
-    """Return the guests that *selector* means on the nodes *on*, or anywhere where these are none."""
-    chosen = choose(facts, parse(selector), on)
-    astray = tuple(guest for guest in chosen.guests if guest.outside and guest.node not in on)
-    guests = [guest for guest in chosen.guests if guest not in astray] if astray else chosen.guests
-    templates = tuple(guest for guest in guests if guest.conf and guest.conf.get("template") == "1")
-    rest = [guest for guest in guests if guest not in templates]
-    unclear = [guest for guest in rest if only_running and guest.state is GuestState.UNKNOWN]
-    wanted = [guest for guest in rest if not only_running or guest.state is GuestState.RUNNING]
-    return Meant(tuple(wanted), templates, tuple(unclear), astray, chosen.outside)
-
-
-def only(facts: ClusterFacts, selector: str) -> Guest:
-    """Return the one guest that *selector* means."""
-    guests = choose(facts, parse(selector)).guests
-    if len(guests) != 1:
-        raise UsageError(f"{selector!r} selects {count(len(guests), 'guest')}, but this command needs exactly one")
-    return guests[0]
+__all__ = ["Meant", "meant", "only"]
 
 
 def held_back(_facts: ClusterFacts, *, why: str) -> Verdict:

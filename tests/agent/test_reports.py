@@ -15,7 +15,8 @@ from fabfile import ns
 from pvefleet.agent import checks
 from pvefleet.core.release import VERSION
 from pvefleet.facts.black_box import LastSeen
-from pvefleet.snapshots.lists_command import list_copies, list_guests
+from pvefleet.guests.list_command import list_guests
+from pvefleet.replication.status_command import list_copies
 from pvefleet.status.command import cluster_status
 from tests.support.fixes import objection
 from tests.support.fleets import fleet_of

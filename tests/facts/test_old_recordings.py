@@ -16,9 +16,11 @@ from pvefleet.facts import recording
 from pvefleet.facts.section import Section
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.guests.list_command import list_guests
 from pvefleet.ha.status_command import ha_status
+from pvefleet.replication.status_command import list_copies
 from pvefleet.runbooks.command import list_runbooks
-from pvefleet.snapshots.lists_command import list_copies, list_guests, list_orphans, list_snapshots
+from pvefleet.snapshots.lists_command import list_orphans, list_snapshots
 from pvefleet.status.check_command import checked
 from pvefleet.status.command import cluster_status
 from tests.support.fleets import fleet_of

@@ -12,6 +12,7 @@ from pvefleet.cluster.standing_checks import Standing
 from pvefleet.cluster.status import GuestState
 from pvefleet.core.finding import Severity
 from pvefleet.facts.section import Section
+from pvefleet.guests import selection
 from pvefleet.guests.checks import guest_rows
 from pvefleet.guests.selector import SelectorError, parse
 from pvefleet.snapshots import snapshot_guests
@@ -149,7 +150,7 @@ def test_guests_in_the_name_of_a_machine_that_was_set_up_anew_stay_listed_and_no
     has_own(world, "pve03", 101)
 
     report = listed(world)
-    meant = snapshot_guests.meant(world.listing(), "@all", ())
+    meant = selection.meant(world.listing(), "@all", ())
     findings = list(snapshot_guests.findings(world.listing(), meant))
 
     assert [(one.vmid, one.node, one.state) for one in report.guests] == [
@@ -182,8 +183,8 @@ def test_a_selector_means_the_clusters_guests_and_the_machine_that_is_named_alon
     has_own(world, "pve04", 100)
     facts = world.listing()
 
-    everywhere = snapshot_guests.meant(facts, "100", ())
-    there = snapshot_guests.meant(facts, "100", ("pve04",))
+    everywhere = selection.meant(facts, "100", ())
+    there = selection.meant(facts, "100", ("pve04",))
 
     assert [guest.node for guest in everywhere.guests] == ["pve01"]
     assert [guest.node for guest in everywhere.outside] == ["pve04"]
@@ -198,7 +199,7 @@ def test_a_number_that_only_a_machine_outside_has_is_refused_for_a_change_and_sa
     has_own(world, "pve04", 150)
 
     with pytest.raises(SelectorError, match="pve04") as refused:
-        snapshot_guests.meant(world.listing(), "150", ())
+        selection.meant(world.listing(), "150", ())
 
     assert "-H pve04" in refused.value.hint
     assert [one.vmid for one in listed(world, "150").outside] == [150]

@@ -13,10 +13,11 @@ from pvefleet.facts import cluster, recording
 from pvefleet.facts.section import Section
 from pvefleet.fleet.environment import Environment
 from pvefleet.guests.guest_list import guest_list
+from pvefleet.guests.list_command import list_guests
 from pvefleet.guests.selector import parse
 from pvefleet.replication.checks import replication_report
 from pvefleet.replication.replication_log_command import read_log
-from pvefleet.snapshots.lists_command import list_copies, list_guests
+from pvefleet.replication.status_command import list_copies
 from pvefleet.status.checks import status_report
 from tests.support.replication_world import HOUR
 from tests.support.scenarios.status_replay import REPORTS, Cluster, printed

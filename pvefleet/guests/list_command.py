@@ -1,0 +1,23 @@
+"""``guest.list``, and the reading of facts for other reports that take a guest selector."""
+
+from __future__ import annotations
+
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Section
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.guests.guest_list import guest_list
+from pvefleet.guests.report import GuestListReport
+from pvefleet.guests.selector import Selector, TermKind, parse
+
+
+def list_guests(fleet: Fleet, text: str) -> GuestListReport:
+    """Return the guests that the selector *text* means; ``-H`` narrows them to its nodes."""
+    selector = parse(text)
+    facts = fleet.facts(Section.GUESTS, Section.GUEST_CONFIGS, Section.BLACK_BOX)
+    return guest_list(facts, selector, fleet.nodes_named)
+
+
+def read_for_selector(fleet: Fleet, selector: Selector, *sections: Section) -> ClusterFacts:
+    """Read *sections*, and also the run state of the guests if *selector* depends on it."""
+    states = [Section.GUESTS] if selector.asks_for(TermKind.RUNNING, TermKind.STOPPED) else []
+    return fleet.facts(*sections, *states)

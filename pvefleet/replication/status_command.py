@@ -1,0 +1,20 @@
+"""``replication.status``: read the facts and build the report."""
+
+from __future__ import annotations
+
+from pvefleet.cluster.replication import ReplicationReport
+from pvefleet.facts.section import Section
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.guests.list_command import read_for_selector
+from pvefleet.guests.selector import parse
+from pvefleet.replication.checks import replication_report
+
+
+def list_copies(fleet: Fleet, text: str, *, problems: bool) -> ReplicationReport:
+    """Return the replication jobs of the guests that *text* selects; with *problems*, only the unhealthy jobs."""
+    selector = parse(text)
+    facts = read_for_selector(
+        fleet, selector, Section.REPLICATION, Section.GUEST_CONFIGS, Section.HA, Section.BLACK_BOX
+    )
+    rpo_seconds = fleet.policy.rpo_seconds
+    return replication_report(facts, selector, fleet.nodes_named, rpo_seconds=rpo_seconds, problems=problems)
