@@ -8,8 +8,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.drain.guest_verdicts import GuestVerdicts, Wish
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.failover.takeover import numbers
 from pvefleet.findings.drain import GUESTS_CANNOT_LEAVE
+from pvefleet.guests.gates import numbers
 from pvefleet.guests.guest_inventory import guest_inventory
 
 

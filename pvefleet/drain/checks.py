@@ -8,7 +8,7 @@ from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.failover import takeover
+from pvefleet.guests import gates
 from pvefleet.guests.guest_inventory import CONSOLES, guest_inventory
 from pvefleet.ha.ha_rows import active_on, node_rows
 from pvefleet.migration.destination import MigrationMode, destination
@@ -102,7 +102,7 @@ def still_fits(facts: ClusterFacts, *, vmid: int, node: str, unverified: bool = 
 
 def holds_or_left(facts: ClusterFacts, *, checks: tuple[Check, ...], node: str, vmid: int) -> Verdict:
     """Do the checks hold, or has HA moved the guest away by itself? Then it is left as it is, where it is."""
-    left = takeover.taken(facts, node=node, vmids=(vmid,))
+    left = gates.taken(facts, node=node, vmids=(vmid,))
     return left if left.met else first_unmet(checks, facts)
 
 

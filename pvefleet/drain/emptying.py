@@ -16,21 +16,19 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.drain.blocked_guests import blocked_guests_finding
 from pvefleet.drain.guest_verdicts import GuestVerdicts, Medium, StoppedGuest, Wish, guest_verdicts
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
-from pvefleet.failover.takeover import has_quorum
 from pvefleet.findings.drain import HA_TAKES_NO_ORDERS
-from pvefleet.guests import guest_lanes
 from pvefleet.guests.downtime import impact_line, migration_impact
+from pvefleet.guests.gates import has_quorum
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_startup import shutdown_timeout
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.ha import guest_steps
 from pvefleet.ha.ha_orders import takes_orders
 from pvefleet.ha.node_choice import bonds
+from pvefleet.migration import destination
 from pvefleet.migration.destination import Migration
-from pvefleet.replication.replication_steps import COPY_READS
 
-READS = frozenset({Section.GUESTS, Section.HA, Section.HOST_KEY, Section.ROOM, *COPY_READS, *guest_lanes.READS})
+READS = destination.READS
 _MAX_NAMED = 5
 _LEAST = 1800.0
 _SLOWEST = 50 * 2**20

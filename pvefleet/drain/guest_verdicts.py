@@ -24,9 +24,9 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.checks import sid, storages_of
 from pvefleet.failover.decision import NotMoved
-from pvefleet.failover.takeover import speaking, takers
 from pvefleet.findings.failover import MIGRATION_NOT_PLANNED
 from pvefleet.guests.fit import Doubt, Fit, doubt_findings
+from pvefleet.guests.gates import speaking, takers
 from pvefleet.guests.guest_inventory import Guest, guest_inventory
 from pvefleet.guests.guest_needs import needs
 from pvefleet.guests.replication_cover import first_volume, is_shared, words_of

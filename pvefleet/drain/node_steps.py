@@ -15,8 +15,7 @@ from pvefleet.drain.stop_steps import stop_steps
 from pvefleet.engine.procedure import Command, Lane, Step, Use
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from pvefleet.failover import takeover
-from pvefleet.guests import guest_state
+from pvefleet.guests import gates, guest_state
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.ha.ha_orders import takes_orders
@@ -118,7 +117,7 @@ def _arrived_or_rolled_back(facts: ClusterFacts, *, checks: tuple[Check, ...], m
     verdict = first_unmet(checks, facts)
     if not verdict.final:
         return verdict
-    unchanged = takeover.arrived(facts, guest=replace(migration, target=migration.source), runs=migration.running)
+    unchanged = gates.arrived(facts, guest=replace(migration, target=migration.source), runs=migration.running)
     return replace(verdict, undone=unchanged.met)
 
 

@@ -84,18 +84,6 @@ def shut_down(facts: ClusterFacts, *, guests: Sequence[SiteGuest], boots: Boots)
     return failed_permanently("; ".join(failed)) if failed else MET
 
 
-def nobody_at_work(facts: ClusterFacts, *, guests: Sequence[SiteGuest]) -> Verdict:
-    """Is it known that no earlier attempt at any of these guests still runs?"""
-    for guest in guests:
-        node = _node(facts, guest.node)
-        if node is None or node.detached is None or node.detached.value is None:
-            return unmet(f"the background tasks on {guest.node} could not be read")
-        task = task_on(facts, node=guest.node, task=f"guest-{guest.vmid}")
-        if task is not None and task.runs:
-            return unmet(f"a task from an earlier attempt is still running for {called(guest)}")
-    return MET
-
-
 def started(facts: ClusterFacts, *, guests: Sequence[SiteGuest], key: str) -> Verdict:
     """Does every one of these guests run, or is it known why not? Then nobody behind them has to wait any longer."""
     return _running(facts, guests, key, strict=False)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster import cluster_health
@@ -14,31 +15,18 @@ from pvefleet.drain.site_checks import Boots
 from pvefleet.drain.startup_order import SiteGuest, StartGroup
 from pvefleet.engine.guard import BASE, CLUSTER_LOCK
 from pvefleet.engine.journal import Entry
-from pvefleet.engine.procedure import Command, Queued, Step
+from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.section import Section
-from pvefleet.guests import guest_lanes
-from pvefleet.guests.guest_lanes import BEGIN_SECONDS, PROGRAMS, PlacedGuest
+from pvefleet.guests import start_stop
+from pvefleet.guests.guest_lanes import PlacedGuest
 
-GUEST_READS = frozenset({Section.GUESTS, Section.TASKS})
 OFF_READS = frozenset({Section.GUESTS, Section.HA, Section.GUEST_MARKS})
-_AT_ONCE = 4
-_MARGIN = 120.0
-_START = 300.0
-"""Seconds for a start. With a disk that is not there, Proxmox VE itself waits for 300."""
-_BOOT = 900
 _OFF = 600.0
 _TASKS_END = 900.0
 """Seconds for which a task is waited for that still works on a node."""
 _SECONDS = 15.0
 _SILENT = 5.0
 """Seconds for which the nodes must stay silent."""
-
-# The node starts those with onboot: 1 by itself, before its boot is over. Whoever runs by then is left alone.
-_START_ONCE = f"""\
-timeout {_BOOT} systemctl is-system-running --wait >/dev/null 2>&1
-case $("$1" status "$2") in *running*) exit 0 ;; esac
-exec "$1" start "$2"
-"""
 
 # It stays in /etc/pve over the time without power, and without quorum nobody can take it away.
 _UNLOCK = f"""\
@@ -67,19 +55,16 @@ def shutdown_step(group: StartGroup, boots: Boots, *, force: bool, gate: Sequenc
         key: what tells the tasks of its undo from those of others.
     """
     guests = group.guests
-    commands = tuple(_shutdown(guest, force=force) for guest in guests)
-    return Step(
+    step = start_stop.stop_step(
+        {_place(guest): guest.startup.shutdown_timeout for guest in guests},
         id=f"down/{group.name}",
         title=f"shut down {_shown(group)}",
-        reads=GUEST_READS | {Section.HA},
-        gate=(*gate, partial(site_checks.nobody_at_work, guests=guests)),
-        parallel=True,
-        act=commands,
+        reads=frozenset({Section.HA}),
+        gate=gate,
+        force=force,
         done=(partial(site_checks.shut_down, guests=guests, boots=boots),),
-        timeout=_MARGIN + _turns(guests) * max(guest.startup.shutdown_timeout for guest in guests),
-        undo=start_step(group, key=key),
-        temporary=True,
     )
+    return replace(step, parallel=True, undo=start_step(group, key=key), temporary=True)
 
 
 def start_step(group: StartGroup, *, key: str, last: bool = False) -> Step:
@@ -91,15 +76,19 @@ def start_step(group: StartGroup, *, key: str, last: bool = False) -> Step:
         last: does no group come after it, which would have to wait for as long as ``up=`` says?
     """
     guests = group.guests
-    return Step(
+    step = start_stop.start_step(
+        [start_stop.start_after_boot(_place(guest), task=site_checks.start_task(guest, key)) for guest in guests],
         id=f"up/{group.name}",
         title=f"start {_shown(group)}",
-        reads=GUEST_READS,
         gate=(partial(site_checks.all_answer, nodes=sorted({guest.node for guest in guests})),),
-        parallel=True,
-        act=tuple(_start(guest, key) for guest in guests),
+        check_other_nodes=False,
+        check_earlier_tasks=False,
         done=(partial(site_checks.started, guests=guests, key=key),),
-        timeout=_BOOT + _turns(guests) * _START,
+    )
+    return replace(
+        step,
+        parallel=True,
+        timeout=start_stop.BOOT_TIMEOUT + step.timeout,
         stable_for=0.0 if last else float(max(guest.startup.up or 0 for guest in guests)),
         atomic=True,
     )
@@ -109,22 +98,8 @@ def _shown(group: StartGroup) -> str:
     return f"{count(len(group.guests), 'guest')} {group.shown}"
 
 
-def _turns(guests: Collection[SiteGuest]) -> int:
-    """Return how many guests of a node come after one another at most."""
-    nodes = [guest.node for guest in guests]
-    return max(-(-nodes.count(node) // _AT_ONCE) for node in set(nodes))
-
-
-def _shutdown(guest: SiteGuest, *, force: bool) -> Command:
-    words = ("--timeout", str(guest.startup.shutdown_timeout), *(("--forceStop", "1") if force else ()))
-    return PlacedGuest(guest.vmid, guest.type, guest.node).command("shutdown", *words, most=_AT_ONCE)
-
-
-def _start(guest: SiteGuest, key: str) -> Command:
-    program = PROGRAMS[guest.type]
-    argv = ("/bin/sh", "-c", _START_ONCE, "pvefleet-start", program, str(guest.vmid))
-    queued = Queued(site_checks.start_task(guest, key), guest_lanes.TASK_SECONDS, _AT_ONCE)
-    return Command(guest.node, argv, BEGIN_SECONDS, note=f"{program} start {guest.vmid}", queued=queued)
+def _place(guest: SiteGuest) -> PlacedGuest:
+    return PlacedGuest(guest.vmid, guest.type, guest.node)
 
 
 def idle_step(boots: Boots) -> Step:

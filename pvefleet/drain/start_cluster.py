@@ -27,7 +27,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.failover.checks import sid
 from pvefleet.findings.site import SITE_NODE_SILENT, SITE_NOT_RECORDED
-from pvefleet.guests import guest_state
+from pvefleet.guests import guest_state, start_stop
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_startup import startup_of
 from pvefleet.guests.guest_state import GuestPromise
@@ -223,7 +223,7 @@ class StartCluster(Procedure[Premise]):
             yield Step(
                 id="all",
                 title=f"verify that {count(len(every), 'guest')} {'is' if len(every) == 1 else 'are'} running again",
-                reads=site_steps.GUEST_READS | guest_state.READS,
+                reads=start_stop.READS | guest_state.READS,
                 gate=(),
                 act=(),
                 done=(

@@ -10,7 +10,6 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
 
-from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster.ha_view import ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
@@ -22,18 +21,13 @@ from pvefleet.drain.guest_verdicts import StoppedGuest
 from pvefleet.engine.procedure import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from pvefleet.failover import takeover
-from pvefleet.guests import guest_lanes
+from pvefleet.guests import gates, guest_lanes, start_stop
 from pvefleet.guests.guest_lanes import PlacedGuest
 from pvefleet.guests.guest_marks import WORDS
 from pvefleet.guests.guest_startup import DEFAULT_SHUTDOWN_TIMEOUT
 from pvefleet.ha import guest_steps, ha_orders
 from pvefleet.ha.guest_steps import IGNORED, STARTED, STOPPED, HaGuest, settings_of
 
-_READS = frozenset({Section.GUESTS, *guest_lanes.READS})
-_MAX_PARALLEL = 4
-_MARGIN = 120.0
-_START_TIMEOUT = 300.0
 _HA_GATE_TIMEOUT = 120.0
 # Runs on the node even if pvefleet is killed. HA adopts a running guest, and restarts one that goes off later.
 _RETURN_TO_HA = f'ha-manager set "$1" --state {STARTED} >/dev/null 2>&1; exit "$said"'
@@ -45,15 +39,12 @@ def stop_steps(guest: StoppedGuest, emptied: Emptied) -> tuple[Step, ...]:
     timeout = emptied.shutdown_timeouts.get(str(guest.vmid), DEFAULT_SHUTDOWN_TIMEOUT)
     place = PlacedGuest(guest.vmid, guest.type, node)
     start = start_step(guest, node, through)
-    shutdown = Step(
+    shutdown = start_stop.stop_step(
+        {place: timeout},
         id=f"stop/{guest.vmid}",
         title=f"shut down {place.shown} gracefully (timeout {duration(timeout)})",
-        reads=_READS,
-        gate=(partial(detached.idle, node=node, task=place.task),),
-        act=(place.command("shutdown", "--timeout", str(timeout), most=_MAX_PARALLEL),),
-        done=(partial(takeover.does_not_run, node=node, vmid=guest.vmid),),
-        settled=(partial(detached.none_left, node=node, task=place.task),),
-        timeout=timeout * -(-len(emptied.stops) // _MAX_PARALLEL) + _MARGIN,
+        reads=guest_lanes.READS,
+        queue_length=len(emptied.stops),
     )
     if guest.ha is None:
         return (replace(shutdown, undo=start, temporary=True),)
@@ -90,7 +81,7 @@ def _ha_stop_steps(guest: StoppedGuest, place: PlacedGuest, shutdown: Step, thro
         reads=shutdown.reads | guest_steps.READS,
         gate=(*shutdown.gate, partial(is_ignored_by_ha, sid=sid)),
         gate_timeout=_HA_GATE_TIMEOUT,
-        act=(place.queue(command.argv, most=_MAX_PARALLEL, mend=on_failure, note=""),),
+        act=(place.queue(command.argv, most=start_stop.MAX_PARALLEL, mend=on_failure, note=""),),
         done=unless_stopped_or_left(shutdown.done),
         undo=restore,
     )
@@ -98,7 +89,7 @@ def _ha_stop_steps(guest: StoppedGuest, place: PlacedGuest, shutdown: Step, thro
     yield replace(
         stop,
         gate_reads=frozenset({Section.GUESTS}),
-        gate=(*stop.gate, partial(takeover.still_on, node=node, vmids=(vmid,)), *shutdown.done),
+        gate=(*stop.gate, partial(gates.still_on, node=node, vmids=(vmid,)), *shutdown.done),
         done=(
             partial(_is_not_ignored, sid=sid),
             partial(holds_or_left, checks=stop.done, node=node, vmid=vmid),
@@ -113,18 +104,13 @@ def start_step(guest: StoppedGuest, node: str, through: str) -> Step:
         title = f"start {_sid(guest)} {guest.name}".rstrip() + " again"
         return _set_state(guest, STARTED, through, f"start/{guest.vmid}", title)
     place = PlacedGuest(guest.vmid, guest.type, node)
-    return Step(
+    return start_stop.start_step(
+        (start_stop.plain_start(place),),
         id=f"start/{guest.vmid}",
         title=f"start {place.shown} again",
-        reads=_READS,
-        gate=(
-            partial(takeover.still_on, node=node, vmids=(guest.vmid,)),
-            partial(detached.idle, node=node, task=place.task),
-        ),
-        act=(place.command("start", most=_MAX_PARALLEL),),
-        done=(partial(_runs, node=node, vmid=guest.vmid),),
-        settled=(partial(detached.none_left, node=node, task=place.task),),
-        timeout=_START_TIMEOUT,
+        reads=guest_lanes.READS,
+        gate=(partial(gates.still_on, node=node, vmids=(guest.vmid,)),),
+        check_other_nodes=False,
     )
 
 
@@ -185,11 +171,3 @@ def _set_state(guest: StoppedGuest, state: str, through: str, id: str, title: st
     step = guest_steps.change((change,), through=through, id=id, title=title)
     # The generic undo would set the state to "stopped", and HA would then force a running VM.
     return replace(step, undo=None)
-
-
-def _runs(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
-    seen = next((member for member in facts.responding_nodes if member.name == node), None)
-    found = seen.guest_processes.value if seen and seen.guest_processes else None
-    if found is None:
-        return unmet(f"the running guests of {node} could not be read")
-    return MET if vmid in found.vms | found.containers else unmet(f"guest {vmid} is not running yet")

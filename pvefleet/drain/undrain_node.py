@@ -24,9 +24,9 @@ from pvefleet.drain.guest_verdicts import StoppedGuest
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from pvefleet.failover import takeover
 from pvefleet.failover.checks import sid
 from pvefleet.findings.drain import HA_TAKES_NO_ORDERS
+from pvefleet.guests import gates
 from pvefleet.guests.downtime import impact_line, migration_impact
 from pvefleet.guests.fit import doubt_findings
 from pvefleet.guests.guest_inventory import Guest, guest_inventory
@@ -135,7 +135,7 @@ class Undrain(Procedure[Returned]):
 
     def premise(self, facts: ClusterFacts) -> Returned:
         """Return the guests to migrate, start and verify."""
-        if not (member := takeover.has_quorum(facts, node=self.node)).met:
+        if not (member := gates.has_quorum(facts, node=self.node)).met:
             raise Refused(member.why, hint=f"{PROGRAM} cluster.status")
         inventory, view = guest_inventory(facts), ha_view(facts, membership(facts))
         if not inventory.known or view.resources is None:
@@ -260,7 +260,7 @@ def _blocked_step(vmid: int, node: str, why: str) -> Step:
         title=f"migrate guest {vmid} back to {node}",
         gate=(partial(_is_blocked, why=why),),
         act=(),
-        done=(partial(takeover.still_on, node=node, vmids=(vmid,)),),
+        done=(partial(gates.still_on, node=node, vmids=(vmid,)),),
         timeout=0.0,
         atomic=True,
     )

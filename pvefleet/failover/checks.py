@@ -17,8 +17,8 @@ from pvefleet.evidence.last_moment import LastMoment, last_moment
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decision import Decision, NotMoved, Risk
 from pvefleet.failover.placement import Terms, place_all
-from pvefleet.failover.takeover import speaking
 from pvefleet.findings.failover import HA_DOES_NOTHING
+from pvefleet.guests.gates import speaking
 from pvefleet.guests.guest_inventory import Guest, GuestInventory, guest_inventory
 from pvefleet.guests.guest_list import universe
 from pvefleet.guests.guest_needs import Needs, needs

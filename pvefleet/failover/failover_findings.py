@@ -14,7 +14,6 @@ from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.checks import Wish, clock_of, decide
 from pvefleet.failover.decision import Decision, Rejected, Relocated
-from pvefleet.failover.takeover import owners, speaking, unheard
 from pvefleet.findings.catalogue import kind_of
 from pvefleet.findings.failover import (
     CONFIGURATION_NAMES_LOST_NODE,
@@ -36,6 +35,7 @@ from pvefleet.findings.failover import (
     NODES_DISAGREE,
 )
 from pvefleet.guests.fit import doubt_findings
+from pvefleet.guests.gates import owners, speaking, unheard
 
 _SAME = 60
 """Copies that are no further apart than this, in seconds, count as of one moment."""

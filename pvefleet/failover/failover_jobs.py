@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from pvefleet.cluster import expected_votes as expected
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decision import Relocated
-from pvefleet.failover.takeover import speaking
 from pvefleet.guests.copies import moment_of
+from pvefleet.guests.gates import speaking
 from pvefleet.guests.replica_tail import Pool, pool_of, tails_between
 from pvefleet.guests.replication_jobs import view_of_record
 from pvefleet.guests.replication_view import ReplicationView

@@ -7,7 +7,7 @@ nothing is taken over either: the guest's configuration goes to where its data i
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 from pvefleet.cluster import cluster_health
@@ -20,7 +20,7 @@ from pvefleet.failover import takeover
 from pvefleet.failover.decision import Relocated
 from pvefleet.failover.failover_jobs import jobs_around
 from pvefleet.failover.takeover_steps import FOLDERS, switch_step
-from pvefleet.guests import guest_lanes, guest_state
+from pvefleet.guests import gates, guest_lanes, guest_state, start_stop
 from pvefleet.guests.copies import copy_of
 from pvefleet.guests.guest_lanes import TASK_SECONDS, PlacedGuest
 from pvefleet.guests.guest_needs import Needs
@@ -165,9 +165,9 @@ def _back_step(one: FromCopy) -> Step:
         reads=frozenset({Section.ZFS}),
         gate_reads=_READS,
         gate=(
-            partial(takeover.still_on, node=one.source, vmids=(guest.vmid,)),
-            partial(takeover.runs_nowhere_else, guests=(guest,)),
-            partial(takeover.does_not_run, node=guest.target, vmid=guest.vmid),
+            partial(gates.still_on, node=one.source, vmids=(guest.vmid,)),
+            partial(gates.runs_nowhere_else, guests=(guest,)),
+            partial(gates.does_not_run, node=guest.target, vmid=guest.vmid),
             partial(intact, guest=guest),
         ),
         act=(
@@ -195,7 +195,7 @@ def _take_step(one: FromCopy, names: tuple[str, str]) -> Step:
         gate_reads=frozenset({Section.ZFS}),
         gate=(writable, partial(takeover.untouched, guests=(guest,), lost=one.source)),
         act=(_move(guest.target, new, old),),
-        done=(partial(takeover.still_on, node=one.source, vmids=(guest.vmid,)),),
+        done=(partial(gates.still_on, node=one.source, vmids=(guest.vmid,)),),
         timeout=WITHIN,
     )
     return Step(
@@ -207,15 +207,15 @@ def _take_step(one: FromCopy, names: tuple[str, str]) -> Step:
         gate_reads=_READS,
         gate=(
             writable,
-            partial(takeover.speaks, node=guest.target),
-            partial(takeover.still_on, node=one.source, vmids=(guest.vmid,)),
-            partial(takeover.does_not_run, node=one.source, vmid=guest.vmid),
-            partial(takeover.runs_nowhere_else, guests=(guest,)),
+            partial(gates.speaks, node=guest.target),
+            partial(gates.still_on, node=one.source, vmids=(guest.vmid,)),
+            partial(gates.does_not_run, node=one.source, vmid=guest.vmid),
+            partial(gates.runs_nowhere_else, guests=(guest,)),
             partial(gone_from, node=one.source, disks=guest.disks),
             partial(intact, guest=guest),
         ),
         act=(_move(guest.target, old, new),),
-        done=(partial(takeover.taken, node=one.source, vmids=(guest.vmid,)),),
+        done=(partial(gates.taken, node=one.source, vmids=(guest.vmid,)),),
         timeout=WITHIN,
         undo=back,
     )
@@ -230,18 +230,13 @@ def _start_step(one: FromCopy, most: int) -> Step:
     guest = one.guest
     place = PlacedGuest(guest.vmid, guest.type, guest.target)
     task_ended = partial(detached.none_left, node=guest.target, task=place.task)
-    return Step(
+    step = start_stop.start_step(
+        (start_stop.plain_start(place, max_parallel=most),),
         id=f"start/{guest.vmid}",
         title=f"start guest {guest.vmid} on {guest.target}",
         reads=guest_state.READS | guest_lanes.READS,
-        gate=(
-            partial(takeover.speaks, node=guest.target),
-            partial(takeover.taken, node=one.source, vmids=(guest.vmid,)),
-            partial(takeover.runs_nowhere_else, guests=(guest,)),
-            partial(detached.idle, node=guest.target, task=place.task),
-        ),
-        act=(place.command("start", most=most),),
-        done=(partial(takeover.arrived, guest=guest, runs=True),),
-        settled=(partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=promise_of(guest)),),
-        timeout=TASK_SECONDS,
+        gate=(partial(gates.speaks, node=guest.target), partial(gates.taken, node=one.source, vmids=(guest.vmid,))),
+        done=(partial(gates.arrived, guest=guest, runs=True),),
     )
+    as_promised = partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=promise_of(guest))
+    return replace(step, settled=(as_promised,), timeout=TASK_SECONDS)

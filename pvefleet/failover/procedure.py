@@ -24,12 +24,13 @@ from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.evidence.checks import sentence
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from pvefleet.failover import data_loss, failover_findings, failover_jobs, takeover
+from pvefleet.failover import data_loss, failover_findings, failover_jobs
 from pvefleet.failover.checks import Wish, decide, last_possible_write
 from pvefleet.failover.decision import Decision, Relocated
 from pvefleet.failover.start_steps import health_step, start_steps
 from pvefleet.failover.takeover_steps import Handover, back_step, release_step, switch_step, take_step, unlock_step
 from pvefleet.findings.failover import MEMBER_UNREAD
+from pvefleet.guests import gates
 from pvefleet.guests.downtime import impact_line
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.ha import ha_commands
@@ -158,7 +159,7 @@ class Failover(Procedure[Premise]):
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return who goes where."""
-        members, since = takeover.speaking(facts), departure.died_at(facts, self.wish.lost)
+        members, since = gates.speaking(facts), departure.died_at(facts, self.wish.lost)
         if not members or since is None:
             raise Refused(f"no quorate node reports when {self.wish.lost} left the corosync membership")
         decision = self._decide(facts)
@@ -197,7 +198,7 @@ class Failover(Procedure[Premise]):
         if any(one.start for one in premise.going):
             lines.append("to check that a guest has booted, run on its node: qm agent VMID ping, or pct exec VMID true")
         if premise.staying:
-            staying = takeover.numbers(premise.staying)
+            staying = gates.numbers(premise.staying)
             lines.append(f"left on {lost} and down, unless recovered by HA: {staying}")
         if premise.forced:
             lines.append(
@@ -226,7 +227,7 @@ class Failover(Procedure[Premise]):
         handover = Handover(lost, through, premise.pve_names, premise.since, self.begun, unheard)
         if premise.stopped:
             # Taken back, they run again only where their guests are on the node again.
-            home = partial(takeover.still_on, node=lost, vmids=tuple(one.vmid for one in going))
+            home = partial(gates.still_on, node=lost, vmids=tuple(one.vmid for one in going))
             back = switch_step("jobs/stop/back", premise.stopped, on=True, through=through, gate=(home,))
             yield replace(switch_step("jobs/stop", premise.stopped, on=False, through=through), undo=back)
         if premise.held:

@@ -20,7 +20,7 @@ from pvefleet.engine.procedure import REFUSED, Command, Lane, NothingToDo, Proce
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.section import Section
-from pvefleet.failover import takeover
+from pvefleet.guests import gates
 from pvefleet.guests.copies import moment_of
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_list import universe
@@ -220,9 +220,9 @@ class Salvage(Procedure[Premise]):
             title=f"rename the old disks of guest {vmid} on {self.node} to protect them from replication",
             reads=frozenset({Section.ZFS, Section.GUESTS}),
             gate=(
-                partial(takeover.speaks, node=self.node),
-                partial(takeover.taken, node=self.node, vmids=(vmid,)),
-                partial(takeover.does_not_run, node=self.node, vmid=vmid),
+                partial(gates.speaks, node=self.node),
+                partial(gates.taken, node=self.node, vmids=(vmid,)),
+                partial(gates.does_not_run, node=self.node, vmid=vmid),
             ),
             act=(self._rename(vmid, [(one.dataset, one.aside) for one in volumes]),),
             done=(partial(set_aside, node=self.node, volumes=volumes),),

@@ -2,32 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
-from pvefleet.cluster import detached_tasks as detached_rules
 from pvefleet.engine import detached
-from pvefleet.engine.procedure import Command, Queued, Step
+from pvefleet.engine.procedure import Queued, Step
 from pvefleet.facts.detached import FOLDER
 from pvefleet.facts.section import Section
 from pvefleet.failover import takeover
 from pvefleet.failover.decision import Relocated
 from pvefleet.failover.from_copy import promise_of
 from pvefleet.failover.takeover_steps import PROOF, VIEWS_SECONDS, Handover, numbers
-from pvefleet.guests import guest_state
-from pvefleet.guests.guest_lanes import BEGIN_SECONDS, PROGRAMS
+from pvefleet.guests import guest_state, start_stop
+from pvefleet.guests.guest_lanes import PlacedGuest
 from pvefleet.replication.replication_steps import WITHIN
 
 _START_SECONDS = 360.0
 """Proxmox VE itself waits for a missing volume for 300 s."""
-_AT_ONCE = 4
-"""So many guests are started side by side on a node."""
 HOLD = 5.0
 """So many seconds all guests that were started have to go on running."""
 
 # A medium that is not here would keep its guest from starting.
-_START = f"""\
+_PREPARE_START = f"""\
 program=$1 id=$2 key=$3
 for old in {FOLDER}/start-"$id"-* {FOLDER}/back-"$id"-* {FOLDER}/take-"$id"-* {FOLDER}/unlock-"$id"-*; do
   case $old in *-"$id-$key") ;; *) rm -rf "$old" ;; esac
@@ -38,8 +35,6 @@ if [ "$program" = qm ]; then
       path=$(pvesm path "$medium") && [ -e "$path" ] || qm set "$id" "--$drive" none,media=cdrom
     done
 fi
-! "$program" status "$id" | grep -q running || exit 0
-exec "$program" start "$id"
 """
 
 # Who waits for its turn may do so for minutes: it is not started any more once the node is a member again. That nobody
@@ -90,45 +85,38 @@ def health_step(guests: Sequence[Relocated]) -> Step:
     )
 
 
-def _shown(guest: Relocated) -> Iterator[str]:
-    """Yield what is run to start a guest. Which media its new node has is seen there, and not before."""
-    for drive, medium in guest.media:
-        yield f"if {medium} is missing: qm set {guest.vmid} --{drive} none,media=cdrom"
-    yield f"{PROGRAMS[guest.type]} start {guest.vmid}"
+def _start(guest: Relocated, handover: Handover, timeout: float) -> start_stop.GuestStart:
+    """Return the start of one guest. Only its new node can tell which media are missing, so the plan names all."""
+    queued = Queued(
+        takeover.task_name("start", guest, handover.key),
+        timeout,
+        start_stop.MAX_PARALLEL,
+        unless=_BACK_AGAIN.format(handover.pve_names[handover.lost]),
+        keep_record=True,
+    )
+    notes = [f"if {medium} is missing: qm set {guest.vmid} --{drive} none,media=cdrom" for drive, medium in guest.media]
+    place = PlacedGuest(guest.vmid, guest.type, guest.target)
+    return start_stop.start_after_script(place, _PREPARE_START, handover.key, notes=notes, queued=queued)
 
 
 def _start_step(order: str, guests: Sequence[Relocated], handover: Handover) -> Step:
-    tasks = [(one.target, takeover.task_name("start", one, handover.key)) for one in guests]
-    return Step(
+    timeout = _START_SECONDS * len(guests)
+    step = start_stop.start_step(
+        [_start(guest, handover, timeout) for guest in guests],
         id=f"start/{order}",
-        title=f"start {numbers(guests)} on {', '.join(sorted({one.target for one in guests}))}",
-        reads=frozenset({Section.GUESTS, Section.TASKS}),
-        gate_reads=PROOF,
+        title=f"start {numbers(guests)} on {', '.join(sorted({guest.target for guest in guests}))}",
         gate=(
             partial(takeover.down_or_back, node=handover.lost),
             partial(takeover.gone_or_failed, guests=tuple(guests), lost=handover.lost, key=handover.key),
-            partial(takeover.runs_nowhere_else, guests=tuple(guests), but=handover.lost),
-            *(partial(detached_rules.idle, node=node, task=name) for node, name in tasks),
         ),
-        act=tuple(
-            Command(
-                node,
-                ("/bin/sh", "-c", _START, "pvefleet-start", PROGRAMS[one.type], str(one.vmid), handover.key),
-                BEGIN_SECONDS,
-                note="; ".join(_shown(one)),
-                queued=Queued(
-                    name,
-                    _START_SECONDS * len(guests),
-                    _AT_ONCE,
-                    unless=_BACK_AGAIN.format(handover.pve_names[handover.lost]),
-                    keep_record=True,
-                ),
-            )
-            for one, (node, name) in zip(guests, tasks, strict=True)
-        ),
-        parallel=True,
+        previous_owner=handover.lost,
         done=(partial(takeover.tried, guests=tuple(guests), key=handover.key),),
-        watch=tuple(detached.queue_ended(node) for node in dict.fromkeys(node for node, _ in tasks)),
-        timeout=_START_SECONDS * len(guests),
-        stable_for=float(max(one.pause for one in guests)),
+    )
+    return replace(
+        step,
+        gate_reads=PROOF,
+        parallel=True,
+        watch=tuple(detached.queue_ended(node) for node in dict.fromkeys(guest.target for guest in guests)),
+        timeout=timeout,
+        stable_for=float(max(guest.pause for guest in guests)),
     )

@@ -21,7 +21,7 @@ from pvefleet.facts.detached import FOLDER
 from pvefleet.facts.section import Section
 from pvefleet.failover import takeover
 from pvefleet.failover.decision import Relocated
-from pvefleet.guests import replication_jobs
+from pvefleet.guests import gates, replication_jobs
 from pvefleet.guests.guest_lanes import PROGRAMS
 from pvefleet.ha import ha_commands
 from pvefleet.ha.ha_commands import GivenUp
@@ -180,7 +180,7 @@ def release_step(released: Sequence[tuple[str, str]], handover: Handover, given_
     """
     sids = tuple(sid for sid, _ in released)
     writable = partial(cluster_health.pmxcfs_writable, node=handover.through)
-    home = partial(takeover.still_on, node=handover.lost, vmids=tuple(int(sid.partition(":")[2]) for sid in sids))
+    home = partial(gates.still_on, node=handover.lost, vmids=tuple(int(sid.partition(":")[2]) for sid in sids))
     back = Step(
         id="ha/back",
         title=f"return {listed(sids)} to HA management",
@@ -217,7 +217,7 @@ def back_step(node: str, guests: Sequence[Relocated], handover: Handover) -> Ste
         gate=(
             partial(expected.absent_proven, names=(handover.lost,)),
             partial(departure.still_away, lost=handover.lost, since=handover.since),
-            partial(takeover.still_on, node=handover.lost, vmids=vmids),
+            partial(gates.still_on, node=handover.lost, vmids=vmids),
         ),
         act=tuple(_roll_back(one, handover) for one in guests),
         done=(partial(takeover.taken_back, node=node, guests=tuple(guests), lost=handover.lost, key=handover.key),),
@@ -248,9 +248,9 @@ def take_step(guests: Sequence[Relocated], handover: Handover) -> Step:
             partial(expected.absent_proven, names=(handover.lost,)),
             partial(departure.still_away, lost=handover.lost, since=handover.since),
             partial(cluster_health.pmxcfs_writable, node=handover.through),
-            partial(takeover.all_heard, but=handover.unheard),
+            partial(gates.all_heard, but=handover.unheard),
             partial(takeover.not_elsewhere, lost=handover.lost, guests=tuple(guests)),
-            partial(takeover.runs_nowhere_else, guests=tuple(guests)),
+            partial(gates.runs_nowhere_else, guests=tuple(guests)),
         ),
         act=tuple(handover.take(guests)),
         done=(partial(takeover.gone_or_failed, guests=tuple(guests), lost=handover.lost, key=handover.key),),
@@ -276,7 +276,7 @@ def _give_back_step(guests: Sequence[Relocated], handover: Handover) -> Step:
             partial(takeover.untouched, guests=tuple(guests), lost=handover.lost),
         ),
         act=(handover.move(guests, back=True),),
-        done=(partial(takeover.still_on, node=handover.lost, vmids=tuple(one.vmid for one in guests)),),
+        done=(partial(gates.still_on, node=handover.lost, vmids=tuple(one.vmid for one in guests)),),
         timeout=VIEWS_SECONDS,
     )
 
@@ -306,4 +306,4 @@ def unlock_step(guests: Sequence[Relocated], handover: Handover) -> Step:
 
 def numbers(guests: Sequence[Relocated]) -> str:
     """Return the guests by their numbers: ``guest 101``, ``guests 101, 100``."""
-    return takeover.numbers([one.vmid for one in guests])
+    return gates.numbers([one.vmid for one in guests])

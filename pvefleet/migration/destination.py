@@ -16,11 +16,12 @@ from pvefleet.cluster.status import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Section
 from pvefleet.failover.checks import sid, storages_of, under_ha
 from pvefleet.failover.from_copy import FromCopy, from_copy
 from pvefleet.findings.failover import WRITES_NOBODY_ELSE_HAS
 from pvefleet.findings.jobs import LAST_COPY_WOULD_GO
-from pvefleet.guests import guest_startup
+from pvefleet.guests import guest_lanes, guest_startup
 from pvefleet.guests.copies import copy_of
 from pvefleet.guests.copy_fit import WantedCopy, overwritten, unsendable
 from pvefleet.guests.fit import Doubt, Fit, Obstacle
@@ -35,6 +36,10 @@ from pvefleet.guests.replication_view import JobPlace, ReplicationView
 from pvefleet.guests.target_node import TargetNode, target_node
 from pvefleet.migration.storage_capacity import free_space, tight
 from pvefleet.replication import job_run
+from pvefleet.replication.replication_steps import COPY_READS
+
+READS = frozenset({Section.GUESTS, Section.HA, Section.HOST_KEY, Section.ROOM, *COPY_READS, *guest_lanes.READS})
+"""The sections needed to decide whether a guest can migrate to a node."""
 
 
 class MigrationMode(StrEnum):

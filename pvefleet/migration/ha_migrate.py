@@ -8,7 +8,6 @@ from typing import ClassVar
 
 from pvefleet.cluster import ssh_trust
 from pvefleet.core.finding import Finding
-from pvefleet.drain.emptying import READS
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -18,7 +17,7 @@ from pvefleet.guests.downtime import impact_line, migration_impact
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.move_order import MIGRATE, RELOCATE, MoveOrder, Premise
-from pvefleet.migration.destination import MigrationMode, destination
+from pvefleet.migration.destination import READS, MigrationMode, destination
 
 _WHILE_OFF = (
     "Relocate the guest instead, which stops it and starts it on the target: `pvefleet ha.relocate {guest} {to} --plan`"

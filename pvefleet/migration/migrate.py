@@ -23,11 +23,11 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Command, Lane, NothingToDo, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from pvefleet.failover import from_copy, salvage, takeover
+from pvefleet.failover import from_copy, salvage
 from pvefleet.failover.data_loss import worst_loss
 from pvefleet.failover.from_copy import FromCopy
 from pvefleet.findings.failover import WRITES_NOBODY_ELSE_HAS
-from pvefleet.guests import guest_lanes, guest_marks, guest_state, last_copy
+from pvefleet.guests import gates, guest_lanes, guest_marks, guest_state, last_copy
 from pvefleet.guests.copy_fit import WantedCopy, nothing_lost
 from pvefleet.guests.downtime import impact_line, migration_impact
 from pvefleet.guests.guest_lanes import TASK_SECONDS, Limits, PlacedGuest
@@ -264,7 +264,7 @@ class _Migrating(Procedure[Premise]):
         if guest.type == "lxc" and guest.shutdown_timeout != DEFAULT_SHUTDOWN_TIMEOUT:
             # pct migrate does not read the container's down= option.
             online = (*online, "--timeout", str(guest.shutdown_timeout))
-        has_left = partial(takeover.taken, node=guest.source, vmids=(guest.vmid,))
+        has_left = partial(gates.taken, node=guest.source, vmids=(guest.vmid,))
         task_ended = partial(first_unmet, (has_left, partial(detached.none_left, node=guest.source, task=place.task)))
         return Step(
             id=f"move/{guest.vmid}",
@@ -272,7 +272,7 @@ class _Migrating(Procedure[Premise]):
             reads=guest_state.READS | guest_lanes.READS,
             gate_reads=COPY_READS,
             gate=(
-                partial(takeover.speaks, node=guest.target),
+                partial(gates.speaks, node=guest.target),
                 *self._nothing_lost(guest),
                 partial(guest_marks.free, node=guest.source, vmid=guest.vmid),
                 partial(detached.idle, node=guest.source, task=place.task),
@@ -282,7 +282,7 @@ class _Migrating(Procedure[Premise]):
             done=(has_left,),
             settled=(
                 partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=_promise(guest)),
-                partial(takeover.arrived, guest=guest, runs=guest.running),
+                partial(gates.arrived, guest=guest, runs=guest.running),
             ),
             timeout=TASK_SECONDS,
         )
@@ -299,7 +299,7 @@ def _orders(plan: MigrationPlan) -> tuple[MoveOrder, ...]:
 
 def _unused(guest: Migration, step: Step) -> Step:
     """Return the step, which writes to the guest's disks on its target, for where no ghost of it runs there."""
-    ghost = partial(takeover.does_not_run, node=guest.target, vmid=guest.vmid)
+    ghost = partial(gates.does_not_run, node=guest.target, vmid=guest.vmid)
     return replace(step, gate=(*step.gate, ghost), gate_reads=step.gate_reads | {Section.GUESTS})
 
 

@@ -12,8 +12,8 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.checks import sid
 from pvefleet.failover.decision import NotMoved
 from pvefleet.failover.from_copy import FromCopy
-from pvefleet.failover.takeover import takers
 from pvefleet.guests.fit import Doubt, Fit, doubt_findings
+from pvefleet.guests.gates import takers
 from pvefleet.guests.guest_inventory import Guest, guest_inventory
 from pvefleet.guests.guest_list import memory_mib, universe
 from pvefleet.guests.selector import EVERYBODY, parse, select

@@ -49,7 +49,7 @@ SITES: dict[str, tuple[Any, Callable[[Path], SiteStage]]] = {
     "up/without": (START, site_back),
 }
 BREAKS: dict[str, dict[str, Break]] = {
-    "down/2": {"disarmed": armed_again, "nobody_at_work": earlier_attempt},
+    "down/2": {"disarmed": armed_again, "idle": earlier_attempt},
     "off/1": {"all_answer": off_by_itself, "nothing_runs": at_work, "watchdogs_released": held},
     "off/2": {"nothing_runs": at_work, "watchdogs_released": lambda stage: stage.cluster.armed.add("pve03")},
     "up/without": {"all_answer": off_by_itself},

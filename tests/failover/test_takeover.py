@@ -11,7 +11,8 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.failover.checks import Wish, decide
 from pvefleet.failover.decision import Relocated
-from pvefleet.failover.takeover import all_through, runs_nowhere_else, tried
+from pvefleet.failover.takeover import all_through, tried
+from pvefleet.guests.gates import runs_nowhere_else
 from tests.support.failover_world import FailoverWorld
 
 KEY = "7"
