@@ -1,4 +1,4 @@
-"""The reports that a selector of guests narrows: what to read for them, and of which nodes."""
+"""``snapshot.list`` and ``snapshot.orphans``: read the facts and build the reports."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ __all__ = ["list_copies", "list_guests", "list_orphans", "list_snapshots"]
 
 
 def list_snapshots(fleet: Fleet, text: str) -> SnapshotListReport:
-    """Return the snapshots of the guests that *text* means."""
+    """Return the snapshots of the guests that the selector *text* selects."""
     selector = parse(text)
     facts = read_for_selector(fleet, selector, Section.GUEST_CONFIGS, Section.SNAPSHOT_SIZES)
     return snapshot_list(facts, selector, fleet.nodes_named)
 
 
 def list_orphans(fleet: Fleet, text: str) -> OrphansReport:
-    """Return the snapshots that a disk or a configuration has alone."""
+    """Return the snapshots that exist only on a disk or only in a guest configuration."""
     selector = parse(text)
     disks = (Section.ZFS, Section.SNAPSHOT_SIZES, Section.VOLUMES)
     facts = read_for_selector(fleet, selector, Section.GUEST_CONFIGS, Section.REPLICATION, *disks)

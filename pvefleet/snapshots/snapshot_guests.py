@@ -1,4 +1,4 @@
-"""The guests that a change of snapshots is about, and what is to be said of them before it begins."""
+"""Findings and notes about the guests whose snapshots are to be changed."""
 
 from __future__ import annotations
 
@@ -30,24 +30,24 @@ __all__ = ["Meant", "meant", "only"]
 
 
 def held_back(_facts: ClusterFacts, *, why: str) -> Verdict:
-    """Is a guest free to be changed that a risk keeps from it which nobody has taken? Never; the others are."""
+    """Fail permanently. This is the gate of a guest with a risk that was not accepted; the other guests proceed."""
     return failed_permanently(why)
 
 
 def findings(facts: ClusterFacts, chosen: Meant) -> Iterator[Finding]:
-    """Yield what is to be known before snapshots of these guests are changed. None of it keeps the others from it."""
+    """Yield the findings about the selected guests. A finding about one guest does not block the others."""
     subject = facts.cluster or "cluster"
     if chosen.templates:
         message = f"skipping {count(len(chosen.templates), 'template')}: {_ids(chosen.templates)}"
-        yield TEMPLATES_LEFT_OUT.finding(subject, message, guests=selected(one.vmid for one in chosen.templates))
+        yield TEMPLATES_LEFT_OUT.finding(subject, message, guests=selected(guest.vmid for guest in chosen.templates))
     if chosen.unclear:
         yield GUESTS_LEFT_OUT_RUN_STATE.finding(
             subject, f"skipping guests that are not known to be running: {_ids(chosen.unclear)}"
         )
     yield from without_node(chosen.astray)
     yield from of_machines(chosen.outside)
-    shut = {node.name for node in facts.nodes if not cluster_health.pmxcfs_writable(facts, node=node.name).met}
-    stuck = [guest for guest in chosen.guests if guest.node in shut]
+    unwritable = {node.name for node in facts.nodes if not cluster_health.pmxcfs_writable(facts, node=node.name).met}
+    stuck = [guest for guest in chosen.guests if guest.node in unwritable]
     if stuck:
         nodes = sorted({guest.node for guest in stuck})
         evidence = [cluster_health.pmxcfs_writable(facts, node=name).why for name in nodes]
@@ -57,7 +57,7 @@ def findings(facts: ClusterFacts, chosen: Meant) -> Iterator[Finding]:
             f"cannot be changed now: {_ids(stuck)}",
             evidence,
         )
-    locked = [guest for guest in chosen.guests if guest.lock and guest.node not in shut]
+    locked = [guest for guest in chosen.guests if guest.lock and guest.node not in unwritable]
     stale = {guest.vmid: guest.lock for guest in locked if guest.at_work is False}
     held = {guest.vmid: guest.lock for guest in locked if guest.vmid not in stale}
     yield from about(GUESTS_LOCKED, subject, "these guests are locked, but no task is running for them:", stale)
@@ -65,20 +65,20 @@ def findings(facts: ClusterFacts, chosen: Meant) -> Iterator[Finding]:
 
 
 def about(kind: Kind, subject: str, words: str, found: Mapping[int, str | None]) -> Iterator[Finding]:
-    """Yield one finding about all guests that were *found*, by number, each with what there is to say of it."""
+    """Yield one finding for all guests in *found*, which maps each VMID to its evidence."""
     if found:
         message = f"{words} {', '.join(map(str, found))}"
-        evidence = [f"{vmid}: {said}" for vmid, said in found.items()]
+        evidence = [f"{vmid}: {detail}" for vmid, detail in found.items()]
         yield kind.finding(subject, message, evidence, guests=selected(found), guest=next(iter(found)))
 
 
 def selected(vmids: Iterable[int]) -> str:
-    """Return the selector that means these guests."""
+    """Return the selector for these VMIDs."""
     return ",".join(map(str, vmids))
 
 
 def not_known(guest: Guest) -> str:
-    """Return why a guest's snapshots are not known; empty where they are."""
+    """Return why a guest's snapshots are unknown, or an empty string if they are known."""
     if guest.conf is not None:
         return ""
     if guest.problem:
@@ -87,33 +87,33 @@ def not_known(guest: Guest) -> str:
 
 
 def taken_before(chosen: Iterable[Guest], name: str) -> Iterator[Finding]:
-    """Yield the guests that have a snapshot of that name from before: it would pass for the one that is wanted."""
+    """Yield the guests that already have a snapshot called *name*, which would be mistaken for the new one."""
     found = {
-        guest.vmid: f"taken at {taken_at(one) or 'an unknown time'}"
+        guest.vmid: f"taken at {taken_at(snapshot) or 'an unknown time'}"
         for guest in chosen
         if guest.conf
-        for one in guest.conf.snapshots
-        if one.name == name and not one.snapstate
+        for snapshot in guest.conf.snapshots
+        if snapshot.name == name and not snapshot.snapstate
     }
     yield from about(SNAPSHOT_NAME_TAKEN, name, f"these guests already have a snapshot named {name}:", found)
 
 
 def apart(facts: ClusterFacts, vmids: Collection[int], *, name: str, with_ram: Collection[int] = ()) -> str:
-    """Return how far apart the snapshots *name* of these guests were taken, for an operator.
+    """Return a note that states how much time lay between the snapshots *name* of these guests.
 
     Args:
-        facts: with GUEST_CONFIGS; with ZFS and REPLICATION_CONFIG too where memory was saved.
-        with_ram: those whose memory was saved. Their configuration says when that began; the disks follow when it is
-            through, which ZFS alone tells.
+        facts: must hold GUEST_CONFIGS, and also ZFS and REPLICATION_CONFIG if RAM was saved.
+        with_ram: the VMs whose RAM was saved. Their configuration records when saving began. The disks are captured
+            after it has ended, and only ZFS records that time.
     """
     times: list[int] = []
     for guest in guest_inventory(facts).guests:
         snapshots = guest.conf.snapshots if guest.vmid in vmids and guest.conf else ()
-        for one in snapshots:
-            if one.name == name and guest.vmid not in with_ram:
-                times.append(one.snaptime or 0)
-            elif one.name == name:
-                on_disks = _taken_on_disks(facts, guest, one)
+        for snapshot in snapshots:
+            if snapshot.name == name and guest.vmid not in with_ram:
+                times.append(snapshot.snaptime or 0)
+            elif snapshot.name == name:
+                on_disks = _taken_on_disks(facts, guest, snapshot)
                 if not on_disks:
                     return "The time between the snapshots is unknown: the disks were captured after RAM was saved."
                 times += on_disks
@@ -127,12 +127,12 @@ def apart(facts: ClusterFacts, vmids: Collection[int], *, name: str, with_ram: C
 
 
 def _taken_on_disks(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> list[int]:
-    """Return when each of a guest's disks had the snapshot taken; nothing where one of them does not tell."""
+    """Return when the snapshot was taken on each disk, or an empty list if the time is unknown for any disk."""
     pool, storages = pools(facts).get(guest.node), view(facts).storages
     if pool is None or storages is None:
         return []
     on_zfs = datasets(snapshot, storages)
-    times = [one.created for disk in on_zfs for one in pool.snapshots.get(disk, ()) if one.name == snapshot.name]
+    times = [taken.created for disk in on_zfs for taken in pool.snapshots.get(disk, ()) if taken.name == snapshot.name]
     return times if len(times) == len(list(volumes_of(snapshot))) else []
 
 
