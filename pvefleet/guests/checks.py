@@ -1,4 +1,4 @@
-"""Guests: every guest once, with the state its owner reports; those of machines outside the cluster as theirs."""
+"""List each guest once, with the state that its owner reports. Nodes outside the cluster list their own guests."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _STATES = {"running": GuestState.RUNNING, "stopped": GuestState.STOPPED}
 
 
 def guest_rows(facts: ClusterFacts) -> tuple[GuestRow, ...]:
-    """Return the guests by number: those the nodes list themselves, then those known from the guest list only."""
+    """Return the guests sorted by VMID, from each node's own list or else from the cluster's guest list."""
     aliases = {node.pve_name: node.name for node in facts.nodes}
     strangers = outsiders(facts)
     rows: dict[tuple[int, str], GuestRow] = {}
@@ -21,7 +21,7 @@ def guest_rows(facts: ClusterFacts) -> tuple[GuestRow, ...]:
     for node in facts.responding_nodes:
         here = node.guests_here.value if node.guests_here else None
         if here is not None:
-            # One outside the cluster says nothing of the guests that the cluster has in its name.
+            # A node outside the cluster does not report the guests that the cluster still assigns to it.
             if node.name not in strangers:
                 answered.add(node.name)
             rows.update({(row.vmid, row.node): row for row in _listed(node.name, here)})
@@ -30,7 +30,7 @@ def guest_rows(facts: ClusterFacts) -> tuple[GuestRow, ...]:
     owned = next((node.guests_owned.value for node in quorate_first if node.guests_owned.value), None)
     for guest in owned.guests if owned else ():
         owner = aliases.get(guest.node, guest.node)
-        # The owner's own list is newer than a copy of the guest list: what it does not show has just gone.
+        # The owner's own list is newer than a copy of the cluster's list: a guest that it lacks has just left.
         if owner not in answered:
             state, status = GuestState.UNKNOWN, ""
             if owner not in strangers:
@@ -40,7 +40,7 @@ def guest_rows(facts: ClusterFacts) -> tuple[GuestRow, ...]:
 
 
 def _running(facts: ClusterFacts, owner: str, vmid: int, kind: str) -> tuple[GuestState, str]:
-    """What the processes of a node say of a guest where its /etc/pve does not answer."""
+    """Return a guest's state from its node's processes, for a node whose /etc/pve does not respond."""
     node = next((node for node in facts.responding_nodes if node.name == owner), None)
     running = node.guest_processes.value if node and node.guest_processes else None
     if running is None:

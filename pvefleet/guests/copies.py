@@ -1,8 +1,8 @@
-"""What a node really has of a guest: one moment that all of its disks have in common, by the pool's own snapshots.
+"""Find a node's usable replica of a guest: the latest replication snapshot that all of the guest's disks share.
 
-A run of replication copies disk after disk, so one that was cut leaves some of them newer than others. Only the last
-moment common to all is a state that the guest ever was in. Any job's snapshots will do: they are named by job and by
-when the run began, and may have come along with another job's stream.
+Replication copies one disk after another, so an interrupted run leaves some disks newer than others. Only a snapshot
+that all disks share is a state that the guest was ever in. The snapshots of any job qualify: their names contain the
+job and the start time of the run, and they may have arrived in the stream of another job.
 """
 
 from __future__ import annotations
@@ -20,27 +20,27 @@ _REPLICATION = re.compile(r"__replicate_[1-9][0-9]{2,8}-[0-9]{1,9}_([0-9]{1,12})
 
 
 def moment_of(snapshot: str) -> int | None:
-    """Return when the run began that made this snapshot, in seconds since the epoch; None where none did."""
+    """Return the Unix time at which the replication run that made *snapshot* began; None for other snapshots."""
     match = _REPLICATION.fullmatch(snapshot)
     return int(match[1]) if match else None
 
 
 def latest_common(held: Sequence[frozenset[str] | set[str]]) -> tuple[int, str] | None:
-    """Return the latest moment of replication that is in every set of snapshots, with its name; None where none is."""
+    """Return the time and name of the latest replication snapshot that is in every set, or None."""
     common = held[0].intersection(*held[1:]) if held else ()
     return max(((moment, name) for name in common if (moment := moment_of(name)) is not None), default=None)
 
 
 @dataclass(frozen=True, slots=True)
 class Copy:
-    """A node's copy of a guest's local disks.
+    """A node's replica of a guest's local disks.
 
     Attributes:
-        lacks: why it is none, a clause; empty where it serves.
-        moment: when the run began that all disks have in common, in seconds since the epoch; None without local disks.
-        taken: when the last of its snapshots was really taken, where that was later than the moment.
-        behind: the datasets that hold something later than that moment, which is lost when they are taken back to it.
-        written: the datasets that somebody has written to since, which replication never does: the guest ran there.
+        lacks: a clause that says why the replica is unusable; empty if it is usable.
+        moment: the Unix time at which the latest run that reached all disks began; None without local disks.
+        taken: when the last snapshot of that run was actually taken, if that was later than *moment*.
+        behind: the datasets with data newer than *moment*, which a rollback discards.
+        written: the datasets that were modified since. Replication never does that, so the guest ran on this node.
     """
 
     lacks: str = ""
@@ -55,10 +55,10 @@ NONE = Copy("no replica of the guest's disks")
 
 
 def copy_of(disks: Sequence[LocalDisk], pool: Pool, *, left: bool = False) -> Copy:
-    """Return the copy that a node with this *pool* has of a guest's *disks*.
+    """Return the replica of a guest's *disks* in a node's *pool*.
 
-    Where replication to the node is off (*left*), the guest may have run there itself. Then every byte written counts,
-    and a newest snapshot that is not replication's own keeps what was written.
+    *left* means that replication to the node is disabled, so the guest may have run there. Then every written byte
+    counts as a modification, and so does a newest snapshot that replication did not create.
     """
     if not disks:
         return Copy()
@@ -66,37 +66,37 @@ def copy_of(disks: Sequence[LocalDisk], pool: Pool, *, left: bool = False) -> Co
     missing = [disk.key for disk in disks if disk.dataset not in datasets]
     if missing:
         return NONE if len(missing) == len(disks) else Copy(f"the replica is missing disk {', '.join(missing)}")
-    held = [pool.snapshots.get(disk.dataset, ()) for disk in disks]
-    latest = latest_common([{one.name for one in snapshots} for snapshots in held])
+    disk_snapshots = [pool.snapshots.get(disk.dataset, ()) for disk in disks]
+    latest = latest_common([{entry.name for entry in snapshots} for snapshots in disk_snapshots])
     if latest is None:
         return Copy("the replica's disks have no replication snapshot in common")
     moment, snapshot = latest
     behind, written = [], []
-    for disk, snapshots in zip(disks, held, strict=True):
+    for disk, snapshots in zip(disks, disk_snapshots, strict=True):
         found, newest = datasets[disk.dataset], snapshots[-1].name
         if (found.written and (written_to(found) or left)) or (left and moment_of(newest) is None):
             written.append(disk.dataset)
         if newest != snapshot:
             behind.append(disk.dataset)
-    taken = max(one.created for snapshots in held for one in snapshots if one.name == snapshot)
+    taken = max(entry.created for snapshots in disk_snapshots for entry in snapshots if entry.name == snapshot)
     return Copy("", moment, snapshot, taken if taken > moment else None, tuple(behind), tuple(written))
 
 
 def written_to(dataset: Dataset) -> bool:
-    """Was anything written there since the last snapshot? A file system is written to by being mounted."""
+    """Return whether the dataset was modified since its last snapshot, beyond what mounting a file system writes."""
     return dataset.written > (0 if dataset.volume else MOUNTED)
 
 
 def stale(guest: Needs, pool: Pool) -> Iterator[str]:
-    """Yield what came into the configuration after the copy was made, and what mends that.
+    """Yield the configuration changes that are newer than the replica, each with its fix.
 
-    The guest starts all the same. But a snapshot that only the configuration has cannot be deleted, and leaves a lock.
+    The guest starts regardless. But deleting a snapshot that exists only in the configuration fails and leaves a lock.
     """
     program = "qm" if guest.type == "qemu" else "pct"
     memories = dict(guest.memories)
     for name in guest.snapshots:
         remove = f"{program} delsnapshot {guest.vmid} {name} --force 1"
-        if any(all(one.name != name for one in pool.snapshots.get(disk.dataset, ())) for disk in guest.disks):
+        if any(all(snapshot.name != name for snapshot in pool.snapshots.get(disk.dataset, ())) for disk in guest.disks):
             yield f"snapshot {name} was taken after the last replication and is not in the replica; delete it: {remove}"
         elif name in memories and memories[name] not in pool.datasets:
             yield (
@@ -116,6 +116,6 @@ def stale(guest: Needs, pool: Pool) -> Iterator[str]:
 
 @lru_cache(maxsize=1024)
 def bytes_of(size: str) -> int | None:
-    """Return how many bytes Proxmox VE means by ``32G``; None where it is no size."""
+    """Convert a Proxmox VE size such as ``32G`` to bytes. Return None if *size* is invalid."""
     match = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)([KMGT]?)", size)
     return int(float(match[1]) * 1024 ** " KMGT".index(match[2] or " ")) if match else None

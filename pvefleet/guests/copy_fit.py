@@ -1,6 +1,6 @@
-"""Would a copy of a guest work on another node? Storage, room, volumes of that name, and what would be overwritten.
+"""Check whether a guest can be replicated to a node: storage, free space, name conflicts and overwritten data.
 
-Proxmox VE looks at the guest's volumes alone before it makes a job: everything else shows in a run that fails.
+Proxmox VE checks only the guest's own volumes when it creates a job. Any other problem shows up as a failed run.
 """
 
 from __future__ import annotations
@@ -35,36 +35,41 @@ _PACKAGE = "libpve-storage-perl"
 
 
 def unsendable(datasets: Iterable[str], source: tuple[str, Pool], target: tuple[str, Pool]) -> str:
-    """Return why ``zfs send`` cannot send these disks, a clause; empty where it can, or none is encrypted."""
-    have = source[1].datasets
-    name = next((one for one in datasets if one in have and have[one].encrypted), "")
+    """Return a clause that says why ``zfs send`` cannot send these disks; empty if it can or none is encrypted."""
+    source_datasets = source[1].datasets
+    name = next(
+        (dataset for dataset in datasets if dataset in source_datasets and source_datasets[dataset].encrypted), ""
+    )
     if not name:
         return ""
-    for (node, pool), does in ((source, "cannot send it"), (target, "may store it unencrypted")):
+    for (node, pool), risk in ((source, "cannot send it"), (target, "may store it unencrypted")):
         if not pool.version:
             return f"ZFS volume {name} is encrypted, and the version of {_PACKAGE} on {node} is unknown"
         if numbers(pool.version) < _SINCE:
             return (
-                f"ZFS volume {name} is encrypted, and {node} {does}: {_PACKAGE} 9.1.3 is required, but {pool.version} "
+                f"ZFS volume {name} is encrypted, and {node} {risk}: {_PACKAGE} 9.1.3 is required, but {pool.version} "
                 "is installed"
             )
     return ""
 
 
 WantedCopy = JobPlace
-"""A copy that is to be made, or brought up to date: the place of the job that does it."""
+"""A replica that is to be created or updated, identified by its job and nodes."""
 
 
 def fit_findings(facts: ClusterFacts, wanted: Iterable[JobPlace]) -> Iterator[Finding]:
-    """Yield what speaks against these copies, alone and together. *facts* hold REPLICATION, GUEST_CONFIGS and ZFS."""
-    look = _RoomForCopies(facts)
+    """Yield what blocks these replicas, singly or together. *facts* must hold REPLICATION, GUEST_CONFIGS and ZFS."""
+    checker = _RoomForCopies(facts)
     for copy in wanted:
-        yield from look.at(copy)
-    yield from look.room()
+        yield from checker.at(copy)
+    yield from checker.room()
 
 
 def overwritten(facts: ClusterFacts, copy: JobPlace) -> Iterator[Finding]:
-    """Yield what a run would take away on its target, or that nobody knows. *facts* hold the same."""
+    """Yield the data that a run would destroy on its target, or that this is unknown.
+
+    *facts* must hold REPLICATION, GUEST_CONFIGS and ZFS.
+    """
     last = tuple(last_copy.findings(facts, ((copy.guest, copy.target),), overwritten=True))
     found = tails(facts, copy.job, source=copy.owner, target=copy.target)
     if last:
@@ -76,28 +81,28 @@ def overwritten(facts: ClusterFacts, copy: JobPlace) -> Iterator[Finding]:
 
 
 def nothing_lost(facts: ClusterFacts, *, copy: JobPlace, accepted: Collection[str] = ()) -> Verdict:
-    """Is it known that a run takes nothing away on its target, but what was *accepted* as ``CODE:JOB``?"""
-    for one in overwritten(facts, copy):
-        if not one.acceptable or f"{one.code}:{one.subject}" not in accepted:
-            return unmet(one.message)
+    """Check that a run destroys no data on its target, except for losses *accepted* as ``CODE:JOB``."""
+    for finding in overwritten(facts, copy):
+        if not finding.acceptable or f"{finding.code}:{finding.subject}" not in accepted:
+            return unmet(finding.message)
     return MET
 
 
 def copied_already(facts: ClusterFacts, wanted: Iterable[JobPlace]) -> frozenset[str]:
-    """Return the jobs whose target has any of the guest's volumes already."""
+    """Return the jobs whose target already has at least one of the guest's volumes."""
     seen = view(facts)
     found = set()
     for copy in wanted:
-        conf, theirs = seen.configs.get(copy.guest), pools(facts).get(copy.target)
-        if conf is not None and seen.storages is not None and theirs is not None:
+        conf, target_pool = seen.configs.get(copy.guest), pools(facts).get(copy.target)
+        if conf is not None and seen.storages is not None and target_pool is not None:
             volumes = copied_volumes(copy.guest, conf, seen.storages)
-            if not theirs.datasets.keys().isdisjoint(volumes.values()):
+            if not target_pool.datasets.keys().isdisjoint(volumes.values()):
                 found.add(copy.job)
     return frozenset(found)
 
 
 class _RoomForCopies:
-    """One look at the cluster for any number of copies, which adds up the room that they need."""
+    """Checks any number of replicas against one set of facts, and adds up the space that they need."""
 
     def __init__(self, facts: ClusterFacts) -> None:
         self._facts = facts
@@ -110,7 +115,7 @@ class _RoomForCopies:
         self._needed: dict[tuple[str, str], list[tuple[str, int]]] = defaultdict(list)
 
     def at(self, copy: JobPlace) -> Iterator[Finding]:
-        """Yield what speaks against one copy, and remember the room that it needs."""
+        """Yield what blocks one replica, and record the space that it needs."""
         conf, storages = self._view.configs.get(copy.guest), self._view.storages
         if conf is None or storages is None:
             unread = "storage.cfg" if storages is None else f"the configuration of guest {copy.guest}"
@@ -131,22 +136,22 @@ class _RoomForCopies:
             yield TARGET_WITHOUT_STORAGE.finding(copy.target, message, missing)
             return
         last = tuple(last_copy.findings(self._facts, ((copy.guest, copy.target),), overwritten=True))
-        ours, theirs = self._pools.get(copy.owner), self._pools.get(copy.target)
-        if ours is None or theirs is None:
-            unread = copy.owner if ours is None else copy.target
+        source_pool, target_pool = self._pools.get(copy.owner), self._pools.get(copy.target)
+        if source_pool is None or target_pool is None:
+            unread = copy.owner if source_pool is None else copy.target
             yield from last or (_unknown(copy, f"the ZFS pools of {unread} could not be read"),)
             return
-        if why := unsendable(volumes.values(), (copy.owner, ours), (copy.target, theirs)):
+        if why := unsendable(volumes.values(), (copy.owner, source_pool), (copy.target, target_pool)):
             yield ENCRYPTED_NOT_SENDABLE.finding(copy.job, why, source=copy.owner, target=copy.target)
-        found = tails_between(self._view, copy.job, (copy.owner, ours), (copy.target, theirs)) or ()
+        found = tails_between(self._view, copy.job, (copy.owner, source_pool), (copy.target, target_pool)) or ()
         yield from last or (*_strangers(copy, found), *_losses(copy, found))
         for name, dataset in volumes.items():
-            if dataset not in theirs.datasets and dataset in ours.datasets:
+            if dataset not in target_pool.datasets and dataset in source_pool.datasets:
                 root = storages[name.partition(":")[0]].get("pool") or ""
-                self._needed[copy.target, root].append((copy.job, ours.datasets[dataset].used))
+                self._needed[copy.target, root].append((copy.job, source_pool.datasets[dataset].used))
 
     def _missing(self, target: str, storage: Storage) -> str:
-        """Return why a node cannot take what is on *storage*; empty where it can, or was not read."""
+        """Return why *target* cannot store volumes of *storage*; empty if it can or was not read."""
         if storage.disabled or (storage.nodes and self._pve_names.get(target, target) not in storage.nodes):
             return f"storage {storage.id} is not enabled on {target}"
         if target in self._without_zfs:
@@ -157,13 +162,13 @@ class _RoomForCopies:
         )
 
     def room(self) -> Iterator[Finding]:
-        """Yield the pools that cannot take all the copies that are to come to them."""
+        """Yield a finding for each pool that is too small for all of its new replicas."""
         for (target, root), needs in self._needed.items():
-            left = self._pools[target].datasets[root].available
-            whole = sum(used for _, used in needs)
-            if whole > left:
+            free = self._pools[target].datasets[root].available
+            total = sum(used for _, used in needs)
+            if total > free:
                 evidence = [f"job {job}: {size(used)}" for job, used in needs]
-                message = f"ZFS pool {root} on {target} has {size(left)} free, but the new replicas need {size(whole)}"
+                message = f"ZFS pool {root} on {target} has {size(free)} free, but the new replicas need {size(total)}"
                 yield COPIES_DO_NOT_FIT.finding(target, message, evidence)
 
 

@@ -1,7 +1,7 @@
-"""What a named processor model asks of a genuine one. QEMU starts no machine where any of it is missing.
+"""The CPU flags that a named QEMU CPU model requires of the host. QEMU does not start a VM if one is missing.
 
-Only what every version of a model has for certain: a flag too many would keep a guest from a node that could run it.
-Names of flags are those of ``/proc/cpuinfo``.
+Only flags that every version of a model certainly has are listed, because one flag too many would exclude a node that
+can run the VM. The flag names are those of ``/proc/cpuinfo``.
 """
 
 from __future__ import annotations
@@ -44,18 +44,18 @@ _MODELS = {
     "EPYC-Genoa": _MILAN | {"avx512f", "avx512_vnni", "avx512_bf16"},
 }
 _VARIANT = re.compile(r"(?:-noTSX|-IBRS|-IBPB|-v[0-9]+)+")
-"""The same model with mended or missing parts."""
+"""Suffixes for variants of a model with added mitigations or removed features."""
 _TRANSACTIONS = frozenset(
     {"Haswell", "Broadwell", "Skylake-Client", "Skylake-Server", "Cascadelake-Server", "Icelake-Server"}
 )
-"""Models whose first version has transactions (TSX), which newer microcode takes from the genuine processors."""
+"""Models whose first version has TSX, which newer microcode disables on the physical CPUs."""
 
 
 @lru_cache(maxsize=256)
 def flags_of(model: str) -> frozenset[str]:
-    """Return the flags that a processor needs for *model*; none for one that is not known, or takes what there is."""
+    """Return the host CPU flags that *model* requires; none for an unknown model or one that adapts to the host."""
     if model in _MODELS:
         return _MODELS[model] | ({"hle", "rtm"} if model in _TRANSACTIONS else frozenset())
     family = _VARIANT.sub("", model)
-    missing = {"hle", "rtm"} if model == f"{family}-IBRS" and family in _TRANSACTIONS else frozenset[str]()
-    return _MODELS.get(family, frozenset()) | missing
+    tsx_flags = {"hle", "rtm"} if model == f"{family}-IBRS" and family in _TRANSACTIONS else frozenset[str]()
+    return _MODELS.get(family, frozenset()) | tsx_flags

@@ -19,11 +19,11 @@ from pvefleet.guests.guest_marks import marked
 
 
 class Moved(Protocol):
-    """A guest and the node that takes it."""
+    """A guest and the node that it is moved to or started on."""
 
     @property
     def vmid(self) -> int:
-        """Its number."""
+        """The guest's ID."""
 
     @property
     def type(self) -> str:
@@ -35,60 +35,62 @@ class Moved(Protocol):
 
 
 def speaking(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
-    """Return the nodes whose word counts: those that see each other and have quorum."""
+    """Return the responding nodes of the quorate partition. Only their data is authoritative."""
     main = membership(facts).main
     return tuple(node for node in facts.responding_nodes if main and main.quorate and node.name in main.viewers)
 
 
 def takers(facts: ClusterFacts) -> tuple[str, ...]:
-    """Return the nodes that take guests: those with quorum that HA would use, whosever the guests are."""
+    """Return the nodes that can receive guests, HA or not: quorate, available to HA and not in maintenance."""
     ha = ha_view(facts, membership(facts))
     usable = set(ha.available or ()) - set(ha.manager.maintenance_requested if ha.manager else ())
     return tuple(
-        one.name for one in speaking(facts) if one.name in usable and ha.node_states.get(one.name) != "maintenance"
+        node.name for node in speaking(facts) if node.name in usable and ha.node_states.get(node.name) != "maintenance"
     )
 
 
 def unheard(facts: ClusterFacts) -> tuple[str, ...]:
-    """Return the members that those with quorum see and that did not answer: they may run a guest, or have its copy."""
+    """Return the members of the main partition that did not respond. They may run a guest or hold its replica."""
     members = membership(facts)
     heard = {node.name for node in facts.responding_nodes}
-    names = [members.name_of(one) for one in sorted(members.main.members)] if members.main else []
+    names = [members.name_of(nodeid) for nodeid in sorted(members.main.members)] if members.main else []
     return tuple(name for name in names if name not in heard)
 
 
 def all_heard(facts: ClusterFacts, *, but: Collection[str]) -> Verdict:
-    """Has every member answered, other than those that nobody waits for?"""
-    silent = [name for name in unheard(facts) if name not in but]
-    return unmet(f"cluster member {', '.join(silent)} is unreachable") if silent else MET
+    """Check that every cluster member has responded, except for the nodes in *but*."""
+    unresponsive = [name for name in unheard(facts) if name not in but]
+    return unmet(f"cluster member {', '.join(unresponsive)} is unreachable") if unresponsive else MET
 
 
 @cached_per_facts
 def owners(facts: ClusterFacts) -> Mapping[int, str] | None:
-    """Return who owns each guest, by the names in hosts.toml; None where nobody says so, or not all say the same."""
+    """Return each guest's owner by its hosts.toml name; None unless all quorate nodes report the same owners."""
     lists = [node.guests_owned.value for node in speaking(facts)]
-    # Each node counts the changes of a configuration for itself: its number says nothing to the others.
-    said = [{guest.vmid: (guest.node, guest.type) for guest in one.guests} for one in lists if one is not None]
-    if not said or len(said) < len(lists) or any(one != said[0] for one in said[1:]):
+    # The version counter of a configuration is local to each node, so it is left out of the comparison.
+    reported = [
+        {guest.vmid: (guest.node, guest.type) for guest in owned.guests} for owned in lists if owned is not None
+    ]
+    if not reported or len(reported) < len(lists) or any(other != reported[0] for other in reported[1:]):
         return None
     aliases = {node.pve_name: node.name for node in facts.nodes}
-    return {vmid: aliases.get(node, node) for vmid, (node, _) in said[0].items()}
+    return {vmid: aliases.get(node, node) for vmid, (node, _) in reported[0].items()}
 
 
 OWNERS_DISAGREE = unmet("the quorate nodes do not all report the same guest ownership")
 
 
 def still_on(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
-    """Does the node still own every one of these guests?"""
+    """Check that *node* still owns all of these guests."""
     known = owners(facts)
     if known is None:
         return OWNERS_DISAGREE
-    gone = [vmid for vmid in vmids if known.get(vmid) != node]
-    return unmet(f"{node} no longer owns {numbers(gone)}") if gone else MET
+    moved = [vmid for vmid in vmids if known.get(vmid) != node]
+    return unmet(f"{node} no longer owns {numbers(moved)}") if moved else MET
 
 
 def taken(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
-    """Does the node own none of these guests any more, whoever has them now?"""
+    """Check that *node* no longer owns any of these guests, regardless of their new owner."""
     known = owners(facts)
     if known is None:
         return OWNERS_DISAGREE
@@ -97,9 +99,9 @@ def taken(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
 
 
 def runs_nowhere_else(facts: ClusterFacts, *, guests: Iterable[Moved], but: str = "") -> Verdict:
-    """Does no node that was read run any of these guests but the one that takes it?
+    """Check that no responding node other than its target is running one of these guests.
 
-    The node *but* runs by right what it still owns: no other one starts that.
+    A guest that the node *but* still owns is skipped: that node may run it, and no other node starts it.
     """
     known = (owners(facts) or {}) if but else {}
     for guest in guests:
@@ -115,32 +117,41 @@ def runs_nowhere_else(facts: ClusterFacts, *, guests: Iterable[Moved], but: str 
 
 
 def running(facts: ClusterFacts, guest: Moved) -> bool:
-    """Does the node that took the guest run it?"""
+    """Return whether the guest is known to be running on its target node."""
     found = _processes(facts, guest.target)
     return found is not None and guest.vmid in found.of(guest.type)
 
 
 def _processes(facts: ClusterFacts, node: str) -> GuestProcesses | None:
     return next(
-        (one.guest_processes.value for one in facts.responding_nodes if one.name == node and one.guest_processes), None
+        (
+            member.guest_processes.value
+            for member in facts.responding_nodes
+            if member.name == node and member.guest_processes
+        ),
+        None,
     )
 
 
 def has_quorum(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Was the node read, and is it a member with quorum?"""
-    if not any(one.name == node for one in facts.responding_nodes):
+    """Check that *node* has responded and is a quorate cluster member."""
+    if not any(member.name == node for member in facts.responding_nodes):
         return unmet(f"{node} could not be read")
-    return MET if any(one.name == node for one in speaking(facts)) else unmet(f"{node} is not a quorate cluster member")
+    return (
+        MET
+        if any(member.name == node for member in speaking(facts))
+        else unmet(f"{node} is not a quorate cluster member")
+    )
 
 
 def speaks(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Is the node a member with quorum, that says the same of the guests as the others?"""
+    """Check that *node* is quorate and that all quorate nodes agree on which node owns each guest."""
     member = has_quorum(facts, node=node)
     return OWNERS_DISAGREE if member.met and owners(facts) is None else member
 
 
 def does_not_run(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
-    """Is it known that the guest does not run on that node?"""
+    """Check that the guest is known not to be running on *node*."""
     found = _processes(facts, node)
     if found is None:
         return unmet(f"the running guests on {node} could not be read")
@@ -156,7 +167,7 @@ def runs_on(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
 
 
 def arrived(facts: ClusterFacts, *, guest: Moved, runs: bool) -> Verdict:
-    """Is the guest free where it has gone, and does it run if it did before?"""
+    """Check that the target node owns the guest, that the guest is unlocked and, with *runs*, that it is running."""
     known = owners(facts)
     if known is None or known.get(guest.vmid) != guest.target:
         return unmet(f"guest {guest.vmid} is not on {guest.target} yet") if known else OWNERS_DISAGREE
@@ -167,7 +178,7 @@ def arrived(facts: ClusterFacts, *, guest: Moved, runs: bool) -> Verdict:
 
 
 def unlocked(facts: ClusterFacts, *, guest: Moved) -> Verdict:
-    """Has the guest no lock on the node that took it?"""
+    """Check that the guest has no lock on its target node."""
     found = marked(facts, node=guest.target, vmid=guest.vmid)
     if found is None or found.conf is None:
         return unmet(f"the configuration of guest {guest.vmid} could not be read on {guest.target}")
@@ -176,5 +187,5 @@ def unlocked(facts: ClusterFacts, *, guest: Moved) -> Verdict:
 
 
 def numbers(vmids: Sequence[int]) -> str:
-    """Return guests by their numbers: ``guest 101``, ``guests 101, 100``."""
+    """Format VMIDs for a message: ``guest 101`` or ``guests 101, 100``."""
     return f"{'guest' if len(vmids) == 1 else 'guests'} {listed(vmids)}"

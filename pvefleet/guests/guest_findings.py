@@ -1,4 +1,4 @@
-"""Findings about guests: disputed owners, copies that differ, locks left behind, configurations that are missing."""
+"""Findings about guests: disputed owners, differing configurations, stale locks and missing configurations."""
 
 from __future__ import annotations
 
@@ -39,23 +39,23 @@ from pvefleet.guests.guest_inventory import Guest, GuestInventory
 from pvefleet.guests.selector import Selection
 
 _STANDING = frozenset({"suspended"})
-"""Locks that are a state of the guest, not a task's: a hibernated machine keeps it until it is resumed."""
+"""Locks that are a state of the guest and belong to no task: a hibernated VM keeps its lock until it is resumed."""
 _OF_SNAPSHOTS = frozenset({"snapshot", "snapshot-delete"})
 _LISTED = 40
-"""So many guests at most are named in one finding's evidence."""
+"""The maximum number of guests in the evidence of one finding."""
 _EXCERPT = 200
 
 
 def reading_findings(facts: ClusterFacts, members: Membership) -> Iterator[Finding]:
-    """Yield why something could not be read: nodes, their cluster file system, the sources of guests."""
+    """Yield findings for what could not be read: nodes, pmxcfs, and the sources of guest data."""
     yield from unread_nodes(facts, members)
-    yield from (one for one in node_findings(facts) if one.code.startswith("PMX"))
+    yield from (finding for finding in node_findings(facts) if finding.code.startswith("PMX"))
     for node in facts.responding_nodes:
         yield from unanswered(node, _observations(node))
 
 
 def not_understood(facts: ClusterFacts) -> bool:
-    """Was the output of any source of guests not understood?"""
+    """Return whether the output of any source of guest data could not be parsed."""
     return any(
         seen.kind is ProblemKind.NOT_UNDERSTOOD for node in facts.responding_nodes for seen in _observations(node)
     )
@@ -64,33 +64,33 @@ def not_understood(facts: ClusterFacts) -> bool:
 def guest_findings(
     facts: ClusterFacts, members: Membership, inventory: GuestInventory, chosen: Sequence[Guest]
 ) -> Iterator[Finding]:
-    """Yield what is wrong with the guests *chosen*, and with the cluster's guests as a whole."""
+    """Yield the problems of the guests in *chosen* and of the cluster's guests as a whole."""
     cluster = facts.cluster or "cluster"
-    numbers = {guest.vmid for guest in chosen}
+    vmids = {guest.vmid for guest in chosen}
     views = {dispute.vmid: dispute.views for dispute in inventory.owners}
     known = {guest.vmid: guest.node for guest in inventory.guests}
     for vmid, names in inventory.twice:
-        if vmid in numbers:
+        if vmid in vmids:
             message = f"guest {vmid} is running on {' and '.join(names)} at the same time"
-            # What the cluster's own list says is the likelier one to stay.
+            # The instance on the owner in the cluster's guest list is more likely the one to keep.
             owner, other = sorted(names, key=lambda name: name != known.get(vmid))[:2]
             yield RUNS_ON_SEVERAL_NODES.finding(
                 str(vmid), message, views.get(vmid, ()), owner=owner, node=other, stop=_stop(facts, vmid, other)
             )
     outside = {machine.name: HOW[machine.standing] for machine in inventory.machines}
     for vmid, name in inventory.ghosts:
-        if vmid in numbers and name in outside:
+        if vmid in vmids and name in outside:
             message = f"guest {vmid} belongs to {known[vmid]} but is running on {name}, which {outside[name]}"
             evidence = [f"{name} is running the guest, and {known[vmid]} can start a second instance"]
             stop = _stop(facts, vmid, name)
             yield OUTSIDER_RUNS_GUEST.finding(str(vmid), message, evidence, node=name, stop=stop)
-        elif vmid in numbers or vmid not in known:
+        elif vmid in vmids or vmid not in known:
             where = f"is on {known[vmid]}" if vmid in known else "does not exist on any node"
             message = f"guest {vmid} is running on {name}, but its configuration {where}"
             stop = _stop(facts, vmid, name)
             yield RUNS_WITHOUT_CONF.finding(str(vmid), message, views.get(vmid, ()), node=name, stop=stop)
     for dispute in inventory.owners:
-        if dispute.apart and dispute.vmid in numbers:
+        if dispute.apart and dispute.vmid in vmids:
             message = f"the nodes disagree on which node owns guest {dispute.vmid}"
             yield OWNER_DISPUTED.finding(str(dispute.vmid), message, dispute.views)
     for guest in chosen:
@@ -102,11 +102,11 @@ def guest_findings(
             yield GUEST_WITHOUT_CONF.finding(str(guest.vmid), message)
     yield from _unread(chosen)
     yield from _of_no_node(members, chosen)
-    yield from _differing(cluster, inventory, numbers)
+    yield from _differing(cluster, inventory, vmids)
 
 
 def _stop(facts: ClusterFacts, vmid: int, name: str) -> tuple[str, ...]:
-    """Return what stops a guest on a node also where that lacks its configuration: ``qm`` and ``pct`` refuse then."""
+    """Return a command that stops a guest even if the node lacks its configuration, unlike ``qm`` and ``pct``."""
     processes = next((node.guest_processes for node in facts.responding_nodes if node.name == name), None)
     if processes and processes.value and vmid in processes.value.containers:
         return "lxc-stop", "-n", str(vmid)
@@ -114,15 +114,15 @@ def _stop(facts: ClusterFacts, vmid: int, name: str) -> tuple[str, ...]:
 
 
 def of_machines(outside: Sequence[Guest], *, lists: bool = False) -> Iterator[Finding]:
-    """Yield the machines whose own guests a selector fits; *lists* says that these are shown all the same."""
+    """Yield a finding for each node outside the cluster with matching guests. With *lists*, they are still shown."""
     for name, standing in dict.fromkeys((guest.node, guest.outside) for guest in outside):
-        theirs = [guest for guest in outside if guest.node == name]
+        guests = [guest for guest in outside if guest.node == name]
         how = HOW[standing] if standing else ""
         if lists:
-            message = f"{name} {how}; it has {count(len(theirs), 'guest')} that the cluster does not manage"
+            message = f"{name} {how}; it has {count(len(guests), 'guest')} that the cluster does not manage"
         else:
-            message = f"guests skipped because {name} {how}: {_numbers([guest.vmid for guest in theirs])}"
-        yield GUESTS_OUTSIDE_CLUSTER.finding(name, message, [_named(guest) for guest in theirs[:_LISTED]])
+            message = f"guests skipped because {name} {how}: {_numbers([guest.vmid for guest in guests])}"
+        yield GUESTS_OUTSIDE_CLUSTER.finding(name, message, [_named(guest) for guest in guests[:_LISTED]])
 
 
 def _named(guest: Guest) -> str:
@@ -131,7 +131,7 @@ def _named(guest: Guest) -> str:
 
 
 def without_node(chosen: Sequence[Guest]) -> Iterator[Finding]:
-    """Yield the cluster's guests that no change can be about, because their node is outside the cluster."""
+    """Yield findings for the cluster's guests that cannot be changed because their node is outside the cluster."""
     for name, standing in dict.fromkeys((guest.node, guest.outside) for guest in chosen):
         how = HOW[standing] if standing else ""
         vmids = [guest.vmid for guest in chosen if guest.node == name]
@@ -139,7 +139,7 @@ def without_node(chosen: Sequence[Guest]) -> Iterator[Finding]:
 
 
 def left_out(facts: ClusterFacts, selection: Selection) -> Iterator[Finding]:
-    """Yield the guests that a selector did not take because nobody could say whether it means them."""
+    """Yield a finding for the guests that were skipped because it is unknown whether the selector matches them."""
     by_term: dict[str, list[int]] = defaultdict(list)
     for vmid, term in selection.unsure:
         by_term[term].append(vmid)
@@ -165,7 +165,7 @@ def _misread(guest: Guest) -> Iterator[Finding]:
         yield GUEST_CONF_NOT_UNDERSTOOD.finding(str(guest.vmid), message, evidence, node=guest.node, file=file)
     if odd:
         message = f"Proxmox VE ignores {count(len(odd), 'invalid line')} in the configuration of guest {guest.vmid}"
-        lines = [f"{path}, line {one.line}: {one.text.strip()[:_EXCERPT]!r}" for one in odd[:_LISTED]]
+        lines = [f"{path}, line {invalid.line}: {invalid.text.strip()[:_EXCERPT]!r}" for invalid in odd[:_LISTED]]
         yield GUEST_CONF_NOT_UNDERSTOOD.finding(str(guest.vmid), message, lines, node=guest.node, file=file)
 
 
@@ -173,7 +173,7 @@ def _lock(guest: Guest) -> Iterator[Finding]:
     lock = guest.lock
     if not lock or lock in _STANDING or guest.at_work:
         return
-    # A snapshot that is half made is the fault, and its finding names the lock.
+    # With an incomplete snapshot, the snapshot is the cause, and its finding mentions the lock.
     if lock in _OF_SNAPSHOTS and _unfinished(guest):
         return
     if guest.at_work is None and not guest.owner_down:
@@ -189,27 +189,29 @@ def _lock(guest: Guest) -> Iterator[Finding]:
 
 
 def _unfinished(guest: Guest) -> list[GuestSnapshot]:
-    return [one for one in guest.conf.snapshots if one.snapstate] if guest.conf else []
+    return [snapshot for snapshot in guest.conf.snapshots if snapshot.snapstate] if guest.conf else []
 
 
 def _half_made(guest: Guest) -> Iterator[Finding]:
-    for one in _unfinished(guest):
-        subject = f"{guest.vmid}/{one.name}"
-        evidence = [f"snapstate: {one.snapstate}", *([f"lock: {guest.lock}"] if guest.lock else [])]
+    for snapshot in _unfinished(guest):
+        subject = f"{guest.vmid}/{snapshot.name}"
+        evidence = [f"snapstate: {snapshot.snapstate}", *([f"lock: {guest.lock}"] if guest.lock else [])]
         if guest.at_work is None and not guest.owner_down:
-            message = f"snapshot {one.name} of guest {guest.vmid} is incomplete; its task may still be running"
+            message = f"snapshot {snapshot.name} of guest {guest.vmid} is incomplete; its task may still be running"
             yield SNAPSHOT_MAYBE_HALF_MADE.finding(
-                subject, message, evidence, guest=guest.vmid, snapshot=one.name, node=guest.node
+                subject, message, evidence, guest=guest.vmid, snapshot=snapshot.name, node=guest.node
             )
         elif not guest.at_work:
             why = f"{guest.node} is down" if guest.owner_down else f"no task is running for it on {guest.node}"
-            message = f"snapshot {one.name} of guest {guest.vmid} is incomplete, and {why}"
+            message = f"snapshot {snapshot.name} of guest {guest.vmid} is incomplete, and {why}"
             advice = "Delete the snapshot (the command first checks that no task is using the guest)"
             if guest.owner_down:
                 advice = f"When {guest.node} is back online, delete the snapshot"
             unlock = "pvefleet snapshot.unlock {guest} && " if guest.lock else ""
             fix = f"{advice}: `{unlock}pvefleet snapshot.delete {{guest}} {{snapshot}}`"
-            yield SNAPSHOT_HALF_MADE.finding(subject, message, evidence, fix=fix, guest=guest.vmid, snapshot=one.name)
+            yield SNAPSHOT_HALF_MADE.finding(
+                subject, message, evidence, fix=fix, guest=guest.vmid, snapshot=snapshot.name
+            )
 
 
 def _unread(chosen: Sequence[Guest]) -> Iterator[Finding]:
@@ -237,23 +239,23 @@ def _of_no_node(members: Membership, chosen: Sequence[Guest]) -> Iterator[Findin
 
 
 def _differing(cluster: str, inventory: GuestInventory, numbers: Collection[int]) -> Iterator[Finding]:
-    apart = [one for one in inventory.copies if one.apart and one.vmid in numbers]
-    moved = [one for one in inventory.owners if not one.apart and one.vmid in numbers]
-    changed = [one for one in inventory.copies if not one.apart and one.vmid in numbers]
-    if apart:
-        guests = count(len(apart), "guest")
+    partitioned = [dispute for dispute in inventory.copies if dispute.apart and dispute.vmid in numbers]
+    moved = [dispute for dispute in inventory.owners if not dispute.apart and dispute.vmid in numbers]
+    changed = [dispute for dispute in inventory.copies if not dispute.apart and dispute.vmid in numbers]
+    if partitioned:
+        guests = count(len(partitioned), "guest")
         message = f"the configuration of {guests} differs between the cluster's partitions"
-        yield GUEST_CONFS_DIFFER.finding(cluster, message, [line for one in apart for line in one.views])
+        yield GUEST_CONFS_DIFFER.finding(cluster, message, [line for dispute in partitioned for line in dispute.views])
     if moved or changed:
-        lines = [f"{one.vmid}: {'; '.join(one.views)}" for one in moved]
-        lines += [line for one in changed for line in one.views]
-        guests = count(len({one.vmid for one in moved + changed}), "guest")
+        lines = [f"{dispute.vmid}: {'; '.join(dispute.views)}" for dispute in moved]
+        lines += [line for dispute in changed for line in dispute.views]
+        guests = count(len({dispute.vmid for dispute in moved + changed}), "guest")
         yield GUESTS_CHANGED_MEANWHILE.finding(cluster, f"{guests} changed while the nodes were being read", lines)
 
 
 def _numbers(vmids: Sequence[int]) -> str:
-    some = ", ".join(map(str, vmids[:_LISTED]))
-    return f"{some} and {len(vmids) - _LISTED} more" if len(vmids) > _LISTED else some
+    shown = ", ".join(map(str, vmids[:_LISTED]))
+    return f"{shown} and {len(vmids) - _LISTED} more" if len(vmids) > _LISTED else shown
 
 
 def _observations(node: NodeFacts) -> Iterator[Seen[Any]]:

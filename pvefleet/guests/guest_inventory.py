@@ -1,10 +1,10 @@
-"""Every guest of the cluster once: who owns it, what its configuration says and by whose copy, what it is doing.
+"""The guest inventory: each guest once, with its owner, its configuration and its run state.
 
-Who owns a guest is what ``.vmlist`` says on a node that speaks for the cluster, one of the quorate side first. Such a
-node has the configuration too; the owner's own copy counts for more than others, and one that is understood for more
-than one that is not. What a guest is doing its owner alone says.
+The owner comes from ``.vmlist`` on a cluster member, preferably one of the quorate partition. Such a node also has the
+configuration. The owner's copy is preferred to other copies, and a parsable copy to an unparsable one. The run state
+comes only from the owner.
 
-A machine outside the cluster has an inventory of its own: :mod:`pvefleet.guests.guest_machines`.
+A node outside the cluster has its own inventory: see :mod:`pvefleet.guests.guest_machines`.
 """
 
 from __future__ import annotations
@@ -26,19 +26,19 @@ from pvefleet.guests.guest_machines import beside_one_another, with_machines
 __all__ = ["Dispute", "Guest", "GuestInventory", "guest_inventory"]
 
 _Place = tuple[str, str]
-"""The node that owns a guest, by its name in the cluster, and the guest's type."""
+"""A guest's owner, by its name in the cluster, and the guest's type."""
 
 _STATES = {"running": GuestState.RUNNING, "stopped": GuestState.STOPPED}
 CONSOLES = frozenset({"vncproxy", "spiceproxy"})
-"""Tasks that live for as long as somebody looks at a guest's screen, and change nothing."""
+"""The task types of console sessions. They last as long as the console is open and change nothing."""
 CLONES = frozenset({"qmclone", "vzclone"})
 OF_CLONES = frozenset({"clone", "create"})
-"""Locks that the task of a clone may hold, which bears the number of the guest it is made of."""
+"""Locks that a clone task may hold. That task carries the VMID of the source guest."""
 
 
 @dataclass(frozen=True, slots=True)
 class _ConfigCopy:
-    """A node's copy of a configuration; *own* where it is that of its own guest."""
+    """A configuration file as the node *reader* has it. *own* is true if that node owns the guest."""
 
     reader: str
     own: bool
@@ -50,13 +50,13 @@ class _ConfigCopy:
 
     @property
     def is_plain(self) -> bool:
-        """Is every line of it understood? A copy that is torn off may end in half a line."""
+        """Whether every line was parsed. A truncated copy may end in a partial line."""
         return self.file.conf is not None and not self.file.conf.odd
 
 
 @cached_per_facts
 def guest_inventory(facts: ClusterFacts) -> GuestInventory:
-    """Return the guests of *facts*, which hold GUEST_CONFIGS, and GUESTS where states are wanted."""
+    """Return the inventory. *facts* must hold GUEST_CONFIGS, and also GUESTS if run states are needed."""
     members, strangers = membership(facts), outsiders(facts)
     cluster = _Resolver(
         facts, [node for node in facts.responding_nodes if node.name not in strangers], members
@@ -75,10 +75,10 @@ def guest_inventory(facts: ClusterFacts) -> GuestInventory:
 
 
 def _alone(facts: ClusterFacts, node: NodeFacts, standing: Standing) -> GuestInventory:
-    """Return what a machine has of its own. What a copy of the cluster's files there says of others is out of date."""
+    """Return the own guests of a node outside the cluster. Its data about other nodes is outdated and ignored."""
     found = _Resolver(facts, [node], Membership((), ())).inventory()
-    mine = tuple(replace(guest, outside=standing) for guest in found.guests if guest.node == node.name)
-    return replace(found, guests=mine, owners=(), copies=())
+    own_guests = tuple(replace(guest, outside=standing) for guest in found.guests if guest.node == node.name)
+    return replace(found, guests=own_guests, owners=(), copies=())
 
 
 def _runs(node: NodeFacts) -> frozenset[int]:
@@ -87,14 +87,16 @@ def _runs(node: NodeFacts) -> frozenset[int]:
 
 
 def held_by_backup(conf: GuestConf) -> bool:
-    """Can the lock be that of a backup? One of a container takes a snapshot of its own, and locks it for that, too."""
+    """Return whether a backup may hold the lock. A container backup also sets locks for its own snapshot."""
     lock = conf.get("lock")
-    of_its_own = lock in ("snapshot", "snapshot-delete") and any(one.name == "vzdump" for one in conf.snapshots)
-    return lock == "backup" or of_its_own
+    for_backup_snapshot = lock in ("snapshot", "snapshot-delete") and any(
+        snapshot.name == "vzdump" for snapshot in conf.snapshots
+    )
+    return lock == "backup" or for_backup_snapshot
 
 
 class _Resolver:
-    """The indexes that make one pass over guests and nodes enough."""
+    """Indexes the facts so that building the inventory takes one pass over the guests and nodes."""
 
     def __init__(self, facts: ClusterFacts, readers: Sequence[NodeFacts], members: Membership) -> None:
         self._members = members
@@ -124,15 +126,17 @@ class _Resolver:
             if node.guest_processes and node.guest_processes.value
         }
         self._tasks = {node.name: node.guests.tasks.value for node in self._nodes if node.guests}
-        said = [node.guests for node in self._nodes if node.guests]
-        self._pools = next((one.pools.value for one in said if one.pools.value is not None), None)
+        guest_facts = [node.guests for node in self._nodes if node.guests]
+        self._pools = next(
+            (node_guests.pools.value for node_guests in guest_facts if node_guests.pools.value is not None), None
+        )
         self._pool_of = {vmid: pool.name for pool in reversed(self._pools or ()) for vmid in pool.vmids}
-        managed = next((one.ha.value for one in said if one.ha.value is not None), None)
+        managed = next((node_guests.ha.value for node_guests in guest_facts if node_guests.ha.value is not None), None)
         self._ha = None if managed is None else {resource.vmid for resource in managed}
-        every = [task for tasks in self._tasks.values() for task in tasks or ()]
-        every = [task for task in every if task.upid.type not in CONSOLES]
-        self._at_work = {int(task.upid.id) for task in every if task.upid.id.isdigit()}
-        self._cloning = any(task.upid.type in CLONES for task in every)
+        all_tasks = [task for tasks in self._tasks.values() for task in tasks or ()]
+        all_tasks = [task for task in all_tasks if task.upid.type not in CONSOLES]
+        self._at_work = {int(task.upid.id) for task in all_tasks if task.upid.id.isdigit()}
+        self._cloning = any(task.upid.type in CLONES for task in all_tasks)
 
     def inventory(self) -> GuestInventory:
         places = self._places()
@@ -149,7 +153,7 @@ class _Resolver:
         )
 
     def _places(self) -> dict[int, _Place]:
-        """Return where each guest is: by the lists, then by the files, then by what the nodes themselves run."""
+        """Return each guest's owner and type: from the guest lists, else the files, else the nodes' own listings."""
         places: dict[int, _Place] = {}
         for listed in self._lists.values():
             for vmid, place in listed.items():
@@ -188,7 +192,7 @@ class _Resolver:
         )
 
     def _copy(self, vmid: int, pve_node: str, kind: str) -> _ConfigCopy | None:
-        """Return the copy that counts. The copies are in the order of their readers' weight already."""
+        """Return the most reliable copy of a configuration. The copies are already sorted by their node's priority."""
         copies = self._copies.get(vmid)
         if not copies:
             return None
@@ -217,7 +221,7 @@ class _Resolver:
         if vmid in self._at_work:
             return True
         tasks = self._tasks.get(node)
-        # One backup task can be of many guests, and a clone's task bears the number of the guest it is made of.
+        # One backup task can cover many guests, and a clone task carries the VMID of its source guest.
         of_many = (task.upid.type == "vzdump" and not task.upid.id.isdigit() for task in tasks or ())
         if conf and ((held_by_backup(conf) and any(of_many)) or (conf.get("lock") in OF_CLONES and self._cloning)):
             return True
@@ -230,15 +234,18 @@ class _Resolver:
         for vmid in sorted({vmid for listed in self._lists.values() for vmid in listed}):
             views = {name: self._lists[name].get(vmid) for name in names}
             if len(set(views.values())) > 1:
-                said = tuple(f"{name}: {self._said(place)}" for name, place in views.items())
-                yield Dispute(vmid, self._apart(views), said)
+                lines = tuple(f"{name}: {self._said(place)}" for name, place in views.items())
+                yield Dispute(vmid, self._apart(views), lines)
 
     def _disputed_copies(self, places: Mapping[int, _Place]) -> Iterable[Dispute]:
         for vmid in sorted(self._copies):
-            # Only copies of the same file can differ; two places are a dispute about the owner.
-            copies = [one for one in self._copies[vmid] if one.place == places[vmid] and one.file.conf is not None]
-            # One that is torn off says nothing against those that are whole.
-            views = {copy.reader: copy.file.conf for copy in [one for one in copies if one.is_plain] or copies}
+            # Compare only copies of the same file. Files on different nodes are a dispute about the owner.
+            copies = [copy for copy in self._copies[vmid] if copy.place == places[vmid] and copy.file.conf is not None]
+            # A truncated copy is ignored if there are complete ones.
+            views = {
+                copy.reader: copy.file.conf
+                for copy in [candidate for candidate in copies if candidate.is_plain] or copies
+            }
             first = next(iter(views.values()), None)
             if any(conf is not first and conf != first for conf in views.values()):
                 differ = [name for name, conf in views.items() if conf != first]
@@ -247,18 +254,18 @@ class _Resolver:
                 yield Dispute(vmid, self._apart(views), (line,))
 
     def _apart(self, views: Mapping[str, object]) -> bool:
-        """Do nodes of different partitions say different things, each partition being of one mind?"""
+        """Return whether the partitions disagree with each other, judging by the first node of each."""
         by_side: dict[int | None, list[object]] = {}
-        for name, said in views.items():
-            by_side.setdefault(self._side.get(name), []).append(said)
-        firsts = [said[0] for said in by_side.values()]
-        return any(one != firsts[0] for one in firsts[1:])
+        for name, view in views.items():
+            by_side.setdefault(self._side.get(name), []).append(view)
+        firsts = [side_views[0] for side_views in by_side.values()]
+        return any(first != firsts[0] for first in firsts[1:])
 
     def _said(self, place: _Place | None) -> str:
         return f"{place[1]} guest owned by {self._aliases.get(place[0], place[0])}" if place else "no such guest"
 
     def _running(self) -> Iterator[tuple[int, tuple[str, ...]]]:
-        """Yield what runs and where. A guest that a task works on is passed over: one that moves runs on both ends."""
+        """Yield each running guest with its nodes. Skip guests with a task, as a migrating guest runs on two nodes."""
         running: dict[int, list[str]] = {}
         for name, found in self._processes.items():
             for vmid in found.vms | found.containers:
@@ -270,7 +277,7 @@ class _Resolver:
 
 
 def _listed(node: NodeFacts) -> dict[int, tuple[str, str, str]]:
-    """Return type, state and name of each guest whose configuration the node has."""
+    """Return the type, state and name of each guest whose configuration is on the node."""
     here = node.guests_here.value if node.guests_here else None
     if here is None:
         return {}

@@ -1,4 +1,4 @@
-"""What changes of many guests have in common: a lane for each, and a task of its own on its node, so many at once."""
+"""Building blocks for changes to many guests: one lane and one queued background task for each guest."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from pvefleet.guests.guest_marks import WORDS
 from pvefleet.guests.guest_storages import shared_storages
 
 READS = frozenset({Section.GUEST_MARKS, Section.TASKS})
-"""What the checks of such steps look at: it is read often, so it is little."""
+"""The sections that the checks of such steps read. They are polled often, so the set is small."""
 TASK_SECONDS = 4 * 3600.0
-"""A task may take so long. That it has failed is known at once, and nobody else waits for it."""
+"""The timeout of one task. It can be long, because a failure is noticed at once and no other task waits."""
 BEGIN_SECONDS = 20.0
 _AHEAD = 100
-"""So many tasks wait on their node for their turn: one begins where another ends, not when we have heard of that."""
+"""How many tasks are queued on a node in advance, so that the next one starts without waiting for a poll."""
 PROGRAMS = {"qemu": "qm", "lxc": "pct"}
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """How many guests are worked on at the same time: on one *node*, and on one *storage* that nodes share."""
+    """How many guests are processed at the same time on one *node* and on one shared *storage*."""
 
     node: int = 2
     storage: int = 8
@@ -32,7 +32,7 @@ class Limits:
 
 @dataclass(frozen=True, slots=True)
 class PlacedGuest:
-    """A guest and where it is; *shared* are the storages of its disks that nodes share."""
+    """A guest and its node. *shared* lists the shared storages that hold its disks."""
 
     vmid: int
     type: str
@@ -41,33 +41,33 @@ class PlacedGuest:
 
     @property
     def shown(self) -> str:
-        """What a plan calls it."""
+        """The guest's label in a plan: ``VM 100 on pve01``."""
         return f"{WORDS[self.type]} {self.vmid} on {self.node}"
 
     @property
     def task(self) -> str:
-        """The name of what is done to it on its node: one thing at a time."""
+        """The name of the guest's background task. There is only one name, so only one task runs at a time."""
         return f"guest-{self.vmid}"
 
     def command(self, *words: str, most: int) -> Command:
-        """Return the command that starts ``qm`` or ``pct`` as a task of its own, *most* of them at once on the node."""
+        """Return a ``qm`` or ``pct`` command as a background task. At most *most* tasks run on the node at once."""
         argv = (PROGRAMS[self.type], words[0], str(self.vmid), *words[1:])
         return Command(self.node, argv, BEGIN_SECONDS, queued=Queued(self.task, TASK_SECONDS, most))
 
     def queue(self, argv: Sequence[str], *, most: int, mend: Sequence[str], note: str) -> Command:
-        """Return the command that has this done to the guest as a task of its own, unless its run is paused before.
+        """Return *argv* as the guest's background task, which does not start if the run is paused first.
 
-        An operator is shown *note* in place of *argv*. For *mend* see :class:`Queued`.
+        The plan shows *note* in place of *argv*. *mend* becomes ``on_failure`` of :class:`Queued`.
         """
         queued = Queued(self.task, TASK_SECONDS, most, revocable=True, on_failure=tuple(mend))
         return Command(self.node, tuple(argv), BEGIN_SECONDS, note=note, queued=queued)
 
     def lane(self, steps: Sequence[Step], limits: Limits, *, ahead: int = _AHEAD) -> Lane:
-        """Return the lane of the guest's steps. *ahead* more than *limits* allow are played, and wait on the node."""
+        """Return the lane for the guest's steps. Up to *ahead* lanes beyond *limits* start and queue on the node."""
         storages = (Use(f"storage:{name}", limits.storage) for name in self.shared)
         return Lane(tuple(steps), (Use(f"node:{self.node}", limits.node + ahead), *storages), ahead=True)
 
 
 def place_of(facts: ClusterFacts, guest: Guest) -> PlacedGuest:
-    """Return where a guest is. *facts* hold REPLICATION."""
+    """Return the guest with its node and shared storages. *facts* must hold REPLICATION."""
     return PlacedGuest(guest.vmid, guest.type, guest.node, shared_storages(facts, guest))

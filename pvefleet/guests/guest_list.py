@@ -1,4 +1,4 @@
-"""The report of ``guest.list``, and how a selector finds its guests, as pure functions of the facts."""
+"""Apply a selector to the guest inventory, and build the report of ``guest.list``."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ from pvefleet.guests.selector import EVERYBODY, Candidate, Selection, Selector, 
 
 _SEPARATORS = re.compile(r"[;,\s]+")
 _DEFAULT_MEMORY_MIB = 512
-"""What Proxmox VE gives a guest, machine or container, whose configuration says nothing."""
+"""The default memory of a VM or container in Proxmox VE."""
 _RUNNING = {GuestState.RUNNING: True, GuestState.STOPPED: False}
 
 
 @dataclass(frozen=True, slots=True)
 class Chosen:
-    """The guests that a command line means.
+    """The guests that a selector matches, with the findings about them.
 
     Attributes:
-        inventory: every guest there is; of one machine outside the cluster where the command line names that alone.
-        outside: guests of machines outside the cluster that the selector fits as well: no change is about them.
-        unclear: was output not understood?
+        inventory: all guests of the cluster, or of one node outside the cluster if only that node was named.
+        outside: guests of nodes outside the cluster that also match. No change applies to them.
+        unclear: some output could not be parsed.
     """
 
     inventory: GuestInventory
@@ -44,44 +44,45 @@ class Chosen:
 
 
 def choose(facts: ClusterFacts, selector: Selector, on: Sequence[str] = (), *, lists: bool = False) -> Chosen:
-    """Return the guests that *selector* means: the cluster's, or those of the one machine outside it that *on* names.
+    """Return the matching guests of the cluster, or of a node outside the cluster if *on* names only that node.
 
     Args:
-        facts: with GUEST_CONFIGS; with GUESTS too where the selector goes by state or the report shows it.
-        on: nodes that the command line narrows it to; none for the whole cluster.
-        lists: are guests of machines outside the cluster shown as well, so that a selector may fit them alone?
+        facts: must hold GUEST_CONFIGS, and also GUESTS if the selector or the report uses the run state.
+        on: the nodes that the selection is limited to; empty for the whole cluster.
+        lists: the result is for a listing that also shows guests outside the cluster, so it is no error if only such
+            guests match.
     """
     members = membership(facts)
     inventory = guest_inventory(facts)
-    machine = next((one for one in inventory.machines if tuple(on) == (one.name,)), None)
-    inventory = machine.own if machine else inventory
-    owners = Membership((), ()) if machine else members
-    beyond = outside(facts, selector, inventory, on)
+    outside_node = next((candidate for candidate in inventory.machines if tuple(on) == (candidate.name,)), None)
+    inventory = outside_node.own if outside_node else inventory
+    owners = Membership((), ()) if outside_node else members
+    outside_guests = outside(facts, selector, inventory, on)
     guests: tuple[Guest, ...] = ()
-    unsure = Selection((), ())
-    # Where no node could say which guests there are, no selector is wrong: the findings say why nothing is shown.
+    selection = Selection((), ())
+    # If no node returned a guest list, the selector is not at fault. The findings explain the empty result.
     if inventory.known or inventory.guests:
         try:
-            unsure = select(selector, universe(facts, inventory))
+            selection = select(selector, universe(facts, inventory))
         except SelectorError as error:
-            if not beyond:
+            if not outside_guests:
                 raise
             if not lists:
-                raise _only_outside(error, beyond[0]) from None
-        wanted = frozenset(unsure.vmids)
+                raise _only_outside(error, outside_guests[0]) from None
+        wanted = frozenset(selection.vmids)
         guests = tuple(guest for guest in inventory.guests if guest.vmid in wanted)
         here = tuple(guest for guest in guests if not on or guest.node in on)
-        if guests and not here and selector.text != EVERYBODY and not (lists and beyond):
+        if guests and not here and selector.text != EVERYBODY and not (lists and outside_guests):
             raise UsageError(f"none of the guests selected by {selector.text!r} is on {', '.join(on)}")
         guests = here
     findings = (
         *reading_findings(facts, members),
         *guest_findings(facts, owners, inventory, guests),
-        *left_out(facts, unsure),
-        *of_machines(beyond, lists=lists),
+        *left_out(facts, selection),
+        *of_machines(outside_guests, lists=lists),
     )
     unclear = not_understood(facts) or any(guest.problem for guest in guests)
-    return Chosen(inventory, guests, beyond, findings, unclear)
+    return Chosen(inventory, guests, outside_guests, findings, unclear)
 
 
 def _only_outside(error: SelectorError, guest: Guest) -> SelectorError:
@@ -91,7 +92,7 @@ def _only_outside(error: SelectorError, guest: Guest) -> SelectorError:
 
 
 def outside(facts: ClusterFacts, selector: Selector, inventory: GuestInventory, on: Sequence[str]) -> tuple[Guest, ...]:
-    """Return the guests of machines outside the cluster that a selector fits, machine by machine."""
+    """Return the matching guests of nodes outside the cluster, grouped by node."""
     found: list[Guest] = []
     for machine in inventory.machines:
         if machine.apart and (not on or machine.name in on):
@@ -105,7 +106,7 @@ def outside(facts: ClusterFacts, selector: Selector, inventory: GuestInventory, 
 
 
 def universe(facts: ClusterFacts, inventory: GuestInventory) -> Universe:
-    """Return what selectors may select from: the guests, and every name of a node or pool."""
+    """Return what a selector can refer to: the guests, and all node and pool names."""
     nodes = [(node.pve_name, node.name) for node in facts.nodes]
     nodes += [(peer.name, peer.name) for peer in membership(facts).peers]
     nodes += [(guest.node, guest.node) for guest in inventory.guests]
@@ -114,7 +115,7 @@ def universe(facts: ClusterFacts, inventory: GuestInventory) -> Universe:
 
 
 def guest_list(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()) -> GuestListReport:
-    """Return the report of ``guest.list``; takes and raises what :func:`choose` does."""
+    """Return the report of ``guest.list``. Arguments and errors are as for :func:`choose`."""
     chosen = choose(facts, selector, on, lists=True)
     return GuestListReport(
         **common(facts, (*chosen.findings, *remembered(facts)), unclear=chosen.unclear),
@@ -165,7 +166,7 @@ def _row(guest: Guest) -> ListedGuest:
 
 
 def memory_mib(conf: GuestConf) -> int | None:
-    """Return the memory in MiB; ``memory`` is a number, or ``current=NUMBER`` and more since Proxmox VE 8.1."""
+    """Return the memory in MiB. Since Proxmox VE 8.1, ``memory`` can also be a list with ``current=NUMBER``."""
     text = conf.get("memory")
     if text is None:
         return _DEFAULT_MEMORY_MIB
@@ -174,7 +175,7 @@ def memory_mib(conf: GuestConf) -> int | None:
 
 
 def _cores(kind: str, conf: GuestConf) -> int | None:
-    """Return a machine's sockets times cores, or the cores a container may use at most (None: all)."""
+    """Return sockets times cores for a VM, or the core limit of a container (None if it is unlimited)."""
     cores = conf.get("cores")
     if kind == "lxc":
         return _whole(cores) if cores is not None else None

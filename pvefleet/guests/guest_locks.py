@@ -1,4 +1,4 @@
-"""Taking off a lock that a task has left on a guest: only where none works on it, looked at anew on the node itself."""
+"""Remove a lock that a task has left on a guest, after checking on the node itself that no task is using it."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from pvefleet.guests.guest_lanes import PROGRAMS, PlacedGuest
 
 _SECONDS = 30.0
 FOLDERS = {"qemu": "qemu-server", "lxc": "lxc"}
-"""Where a node's guests of each type have their configurations, below ``/etc/pve/local``."""
+"""The directory below ``/etc/pve/local`` that holds the configurations of each guest type."""
 
-# A task is in the list before it locks anything. Where there is none, nobody holds the lock; and who takes one from now
-# on finds the old one, and fails. Somebody who looks at the guest's screen is a task, too, and changes nothing. One
-# backup can be of many guests: of a machine it holds "backup" alone, of a container also what its own snapshot, vzdump,
-# takes. Where *own* names a snapshot that is not whole, the lock is of that one. What is mounted, trimmed or imported
-# by hand has a lock and no task. The guest that a clone becomes is locked as one that is being made.
+# A task appears in the task list before it sets a lock. So if there is no task, the lock has no holder, and a task that
+# starts later fails on the old lock. Console sessions are tasks too, but change nothing. One backup task can cover many
+# guests: on a VM it holds only the lock "backup", and on a container also the locks for its own snapshot, vzdump. If
+# $own names an incomplete snapshot, the lock belongs to that snapshot. A manual mount, fstrim or import sets a lock
+# without a task. The new guest of a clone operation is locked like a guest that is being created.
 UNLOCK = f"""\
 set -u
 program=$1 folder=$2 id=$3
@@ -50,15 +50,15 @@ for one; do
   "$program" unlock "$id"
 done
 """
-"""Takes program, folder, number and locks. Its status is not 0 where a lock could not be taken off."""
+"""Arguments: program, directory, VMID and lock names. The exit status is not 0 if a lock could not be removed."""
 
 
 def unlock(place: PlacedGuest, locks: Sequence[str], *, only_if: str = "") -> Command:
-    """Return the command that takes one of these *locks* off, if the guest has it and no task works on the guest.
+    """Return the command that removes the guest's lock if it is one of *locks* and no task is using the guest.
 
-    *only_if* tells an operator when it does anything.
+    *only_if* is shown in the plan as the condition under which the command has an effect.
     """
-    words = (PROGRAMS[place.type], FOLDERS[place.type], str(place.vmid), *locks)
-    shown = f"{words[0]} unlock {place.vmid}{f', {only_if}' if only_if else ''}"
-    argv = ("/bin/sh", "-c", UNLOCK, "pvefleet-unlock", *words)
+    arguments = (PROGRAMS[place.type], FOLDERS[place.type], str(place.vmid), *locks)
+    shown = f"{arguments[0]} unlock {place.vmid}{f', {only_if}' if only_if else ''}"
+    argv = ("/bin/sh", "-c", UNLOCK, "pvefleet-unlock", *arguments)
     return Command(place.node, argv, _SECONDS, note=shown, may_refuse=True)

@@ -1,7 +1,7 @@
-"""The guests of machines outside the cluster beside the cluster's own.
+"""Combine the guests of nodes outside the cluster with the cluster's own guests.
 
-Their numbers say nothing: such a machine has a guest of the cluster only if it bears the marks of one, its UUID or the
-addresses of its network cards. Left there when the machine was removed, it may run a second time.
+Equal VMIDs prove nothing. A guest on such a node is one of the cluster's guests only if it has the same UUID or MAC
+addresses. If the guest was left on the node when the node was removed, it may be running twice.
 """
 
 from __future__ import annotations
@@ -16,34 +16,34 @@ from pvefleet.cluster.guest_inventory import Guest, GuestInventory, OutsideMachi
 from pvefleet.cluster.standing_checks import Standing
 
 _MARKS = (re.compile(r"\buuid=([0-9a-fA-F-]{36})"), re.compile(r"((?:[0-9a-fA-F]{2}:){5}[0-9a-fA-F]{2})"))
-"""A machine's own id, and the addresses of network cards."""
+"""A VM's UUID, and MAC addresses."""
 _CARD = re.compile(r"net[0-9]+")
 
 
 def same_guest(one: GuestConf, other: GuestConf) -> bool:
-    """Are both of the same guest, as far as anybody can tell? Without marks only what is the same word for word is."""
+    """Return whether two configurations describe the same guest. Without a UUID or MAC, they must be identical."""
     return one == other or not marks(one).isdisjoint(marks(other))
 
 
 def marks(conf: GuestConf | None) -> frozenset[str]:
-    """Return what tells a guest from every other, whatever its number: its UUID, its network cards' addresses."""
+    """Return what identifies a guest independently of its VMID: its UUID and MAC addresses."""
     wanted = (value for key, value in (conf.options if conf else ()) if key == "smbios1" or _CARD.fullmatch(key))
     return frozenset(mark.lower() for value in wanted for kind in _MARKS for mark in kind.findall(value))
 
 
 def beside_one_another(found: Mapping[str, GuestInventory], strangers: Mapping[str, Standing]) -> GuestInventory:
-    """Return the guests of machines of which none is in a cluster: a number that several have is nobody's."""
+    """Return the inventory of several standalone nodes. A VMID that exists on several is listed only per node."""
     times = Counter(guest.vmid for own in found.values() for guest in own.guests)
-    single = [replace(one, outside=None) for own in found.values() for one in own.guests if times[one.vmid] == 1]
+    single = [replace(guest, outside=None) for own in found.values() for guest in own.guests if times[guest.vmid] == 1]
     pools = [own.pools for own in found.values() if own.pools is not None]
     machines = [
-        OutsideMachine(name, strangers[name], own, tuple(one for one in own.guests if times[one.vmid] > 1))
+        OutsideMachine(name, strangers[name], own, tuple(guest for guest in own.guests if times[guest.vmid] > 1))
         for name, own in found.items()
     ]
     return GuestInventory(
-        guests=tuple(sorted(single, key=lambda one: one.vmid)),
+        guests=tuple(sorted(single, key=lambda guest: guest.vmid)),
         known=any(own.known for own in found.values()),
-        pools=tuple(dict.fromkeys(pool for some in pools for pool in some)) if pools else None,
+        pools=tuple(dict.fromkeys(pool for node_pools in pools for pool in node_pools)) if pools else None,
         owners=(),
         copies=(),
         twice=(),
@@ -58,11 +58,11 @@ def with_machines(
     strangers: Mapping[str, Standing],
     running: Mapping[str, Collection[int]],
 ) -> GuestInventory:
-    """Return the cluster's guests with the machines outside it, and what these run of the cluster's.
+    """Add the nodes outside the cluster to its inventory, and record which of its guests they are running.
 
     Args:
-        cluster: the guests by the members' word alone.
-        running: numbers of the guests that run on each node that was read.
+        cluster: the inventory according to the cluster members only.
+        running: the VMIDs that are running on each responding node.
     """
     guests = {
         guest.vmid: replace(guest, outside=strangers[guest.node]) if guest.node in strangers else guest
@@ -72,21 +72,22 @@ def with_machines(
     machines: list[OutsideMachine] = []
     stray: list[tuple[int, str]] = []
     for name, own in found.items():
-        apart = []
-        for one in own.guests:
-            same = guests.get(_known_as(one, guests, marked))
+        unrelated = []
+        for outside_guest in own.guests:
+            same = guests.get(_known_as(outside_guest, guests, marked))
             if same is not None and same.node == name:
-                # Left in the machine's name when it was removed: it says itself what the guest does.
-                guests[same.vmid] = replace(same, state=one.state, detail=one.detail)
+                # The guest was still assigned to the node when it was removed, so that node reports its state.
+                guests[same.vmid] = replace(same, state=outside_guest.state, detail=outside_guest.detail)
                 continue
-            if same is not None and one.vmid in running[name]:
+            if same is not None and outside_guest.vmid in running[name]:
                 stray.append((same.vmid, name))
             else:
-                apart.append(one)
+                unrelated.append(outside_guest)
         if strangers[name] is Standing.REMOVED:
-            # Without a configuration there: it was moved while the machine was cut off, and has its number from us.
+            # A process without a configuration: the guest was moved while the node was isolated, and its VMID is the
+            # cluster's.
             stray += [(vmid, name) for vmid, _ in own.ghosts if vmid in guests and guests[vmid].node != name]
-        machines.append(OutsideMachine(name, strangers[name], own, tuple(apart)))
+        machines.append(OutsideMachine(name, strangers[name], own, tuple(unrelated)))
     inside = {
         vmid: tuple(node for node in running if node not in strangers and vmid in running[node]) for vmid, _ in stray
     }
@@ -104,11 +105,16 @@ def with_machines(
 
 
 def _known_as(one: Guest, guests: Mapping[int, Guest], marked: Mapping[str, int]) -> int:
-    """Return the number by which the cluster knows a machine's guest; 0 where it does not."""
+    """Return the cluster's VMID for a guest of an outside node, or 0 if the cluster does not know the guest."""
     found = marks(one.conf)
     if found:
         return next((marked[mark] for mark in sorted(found) if mark in marked), 0)
-    # Without any mark its number counts only where the cluster itself has given it.
-    there = guests.get(one.vmid)
-    given = one.outside is Standing.REMOVED and there is not None and there.type == one.type and not marks(there.conf)
+    # Without a UUID or MAC address, the VMID counts only if the cluster itself assigned it.
+    cluster_guest = guests.get(one.vmid)
+    given = (
+        one.outside is Standing.REMOVED
+        and cluster_guest is not None
+        and cluster_guest.type == one.type
+        and not marks(cluster_guest.conf)
+    )
     return one.vmid if given else 0

@@ -1,4 +1,4 @@
-"""A guest as those see it who wait to do something to it: is it there, free, and does it have a snapshot by now?"""
+"""Checks for steps that wait to change a guest: is it on its node, is it unlocked, and does it have a snapshot?"""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from pvefleet.facts.guest_marks import MarkedGuest
 from pvefleet.guests.guest_inventory import CLONES, CONSOLES, OF_CLONES, held_by_backup
 
 WORDS = {"qemu": "VM", "lxc": "CT"}
-"""What Proxmox VE calls a guest of each type."""
+"""Proxmox VE's label for each guest type."""
 _HALF = {"prepare": "the snapshot was only partially created", "delete": "the snapshot was only partially deleted"}
 _PASSES = re.compile(
     r"is locked|can't lock file|got timeout|got lock request timeout|guest migration lock|dataset is busy"
     r"|no quorum|'/etc/pve/|Unable to load access control list"
 )
-"""What a task says that found its guest, a disk or the cluster's files in somebody else's hands, or /etc/pve shut."""
+"""Task errors that mean that a guest, a disk or a cluster file was busy, or that /etc/pve was not writable."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,24 +34,24 @@ class _Index:
 
 @cached_per_facts
 def _index(facts: ClusterFacts) -> _Index:
-    said = [(node.name, node.marks) for node in facts.responding_nodes if node.marks]
+    marks_by_node = [(node.name, node.marks) for node in facts.responding_nodes if node.marks]
     return _Index(
-        {(name, guest.vmid): guest for name, marks in said for guest in marks.guests.value or ()},
-        frozenset().union(*(marks.syncing.value or () for _, marks in said)),
-        tuple(task for _, marks in said for task in marks.tasks.value or ()),
+        {(name, guest.vmid): guest for name, marks in marks_by_node for guest in marks.guests.value or ()},
+        frozenset().union(*(marks.syncing.value or () for _, marks in marks_by_node)),
+        tuple(task for _, marks in marks_by_node for task in marks.tasks.value or ()),
     )
 
 
 def marked(facts: ClusterFacts, *, node: str, vmid: int) -> MarkedGuest | None:
-    """Return a guest of a node; None where that node has no such guest, or was not read."""
+    """Return a guest of *node*, or None if the node has no such guest or was not read."""
     return _index(facts).guests.get((node, vmid))
 
 
 def free(facts: ClusterFacts, *, node: str, vmid: int, but: tuple[str, ...] = ()) -> Verdict:
-    """Can the guest be changed now: is it there, without a lock, not being replicated, and is /etc/pve writable?
+    """Check that the guest is on *node*, unlocked and not being replicated, and that /etc/pve is writable.
 
-    What passes by itself may be waited for: a lock that somebody works under, a run of replication. The locks in *but*
-    are no obstacle where nothing works under them: whoever asks takes them off. *facts* hold GUEST_MARKS.
+    A lock that a running task holds and a replication run can be waited for. The locks in *but* do not block if no task
+    is running, because the caller removes them. *facts* must hold GUEST_MARKS.
     """
     writable = cluster_health.pmxcfs_writable(facts, node=node)
     if not writable.met:
@@ -59,7 +59,9 @@ def free(facts: ClusterFacts, *, node: str, vmid: int, but: tuple[str, ...] = ()
     guest = marked(facts, node=node, vmid=vmid)
     if guest is None:
         seen = any(
-            one.marks and one.marks.guests.value is not None for one in facts.responding_nodes if one.name == node
+            member.marks and member.marks.guests.value is not None
+            for member in facts.responding_nodes
+            if member.name == node
         )
         if not seen:
             return unmet(f"the guests on {node} could not be read")
@@ -76,7 +78,7 @@ def free(facts: ClusterFacts, *, node: str, vmid: int, but: tuple[str, ...] = ()
 
 
 def workers(facts: ClusterFacts, guest: MarkedGuest) -> tuple[Task, ...]:
-    """Return the tasks that a guest's lock can be of: a backup of many guests, a clone that has its origin's number."""
+    """Return the tasks that may hold a guest's lock, including multi-guest backups and clones of another guest."""
     lock = guest.conf.get("lock") if guest.conf else None
     backed_up = guest.conf is not None and held_by_backup(guest.conf)
     return tuple(
@@ -89,7 +91,7 @@ def workers(facts: ClusterFacts, guest: MarkedGuest) -> tuple[Task, ...]:
 
 
 def has_snapshot(facts: ClusterFacts, *, node: str, vmid: int, name: str) -> Verdict:
-    """Does the guest have that snapshot, and is it whole? A lock says nothing of that: what comes later locks too."""
+    """Check that the guest has the complete snapshot *name*. Locks are ignored, because later tasks also set them."""
     guest = marked(facts, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
         return unmet(f"the configuration of guest {vmid} could not be read on {node}")
@@ -102,16 +104,16 @@ def has_snapshot(facts: ClusterFacts, *, node: str, vmid: int, name: str) -> Ver
 
 
 def lacks_snapshot(facts: ClusterFacts, *, node: str, vmid: int, name: str) -> Verdict:
-    """Is it seen that the guest has no such snapshot any more?"""
+    """Check that the guest is known to have no snapshot *name*."""
     guest = marked(facts, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
         return unmet(f"the configuration of guest {vmid} could not be read on {node}")
-    there = _snapstate(guest, name) is not None
-    return unmet(f"{WORDS[guest.type]} {vmid} still has snapshot {name}") if there else MET
+    exists = _snapstate(guest, name) is not None
+    return unmet(f"{WORDS[guest.type]} {vmid} still has snapshot {name}") if exists else MET
 
 
 def unlocked(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
-    """Is it seen that the guest has no lock?"""
+    """Check that the guest is known to have no lock."""
     guest = marked(facts, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
         return unmet(f"the configuration of guest {vmid} could not be read on {node}")
@@ -120,14 +122,14 @@ def unlocked(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
 
 
 def went_well(facts: ClusterFacts, *, node: str, vmid: int, task: str, name: str, takes: bool) -> Verdict:
-    """Has the task that was to take (*takes*) or delete the guest's snapshot *name* not failed?
+    """Check that the task that creates (with *takes*) or deletes the snapshot *name* has not failed.
 
-    One that failed and left neither a lock of its own nor a snapshot that is not whole has come to nothing. *facts*
-    hold GUEST_MARKS and TASKS.
+    A failed task that left neither a lock of its own nor an incomplete snapshot counts as undone. *facts* must hold
+    GUEST_MARKS and TASKS.
     """
     found = task_on(facts, node=node, task=task)
     if found is None:
-        # One that has ended well is gone; so is one whose start was cut off.
+        # A successful task leaves no record, and neither does a task whose start was interrupted.
         as_before = lacks_snapshot if takes else has_snapshot
         if idle(facts, node=node, task=task).met and as_before(facts, node=node, vmid=vmid, name=name).met:
             why = f"task {task} did not start on {node}"
@@ -135,22 +137,22 @@ def went_well(facts: ClusterFacts, *, node: str, vmid: int, task: str, name: str
         return MET
     if not found.failure:
         return unmet(found.said or "the task is queued")
-    again = passes(found.failure)
+    transient = passes(found.failure)
     guest = marked(facts, node=node, vmid=vmid)
     if guest is not None and guest.conf is not None and not _snapstate(guest, name):
-        return failed_permanently(found.failure, undone=True, transient=again)
+        return failed_permanently(found.failure, undone=True, transient=transient)
     lock = guest.conf.get("lock") if guest and guest.conf else None
-    half = _HALF.get(_snapstate(guest, name) or "") if guest else None
-    left = f"the guest remains locked ({lock})" if lock else half
-    return failed_permanently(f"{found.failure}; {left}" if left else found.failure, transient=again)
+    incomplete = _HALF.get(_snapstate(guest, name) or "") if guest else None
+    left = f"the guest remains locked ({lock})" if lock else incomplete
+    return failed_permanently(f"{found.failure}; {left}" if left else found.failure, transient=transient)
 
 
 def passes(failure: str) -> bool:
-    """Is what a task failed at something that passes, so that it may be tried again?"""
+    """Return whether a task's error is transient, so that the task can be retried."""
     return _PASSES.search(failure) is not None
 
 
 def _snapstate(guest: MarkedGuest, name: str) -> str | None:
-    """Return what is being done to a snapshot; empty for a whole one, None where there is none of that name."""
+    """Return the ``snapstate`` of a snapshot: empty if it is complete, None if it does not exist."""
     snapshots = guest.conf.snapshots if guest.conf else ()
-    return next((one.snapstate or "" for one in snapshots if one.name == name), None)
+    return next((snapshot.snapstate or "" for snapshot in snapshots if snapshot.name == name), None)

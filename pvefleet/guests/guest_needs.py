@@ -1,6 +1,6 @@
-"""What a guest needs of the node that is to run it, by its configuration: disks, memory, bridges, devices.
+"""What a guest's configuration requires of the node that runs it: disks, memory, bridges and devices.
 
-Pending changes count: a guest that starts takes them on.
+Pending changes are included, because they are applied when the guest starts.
 """
 
 from __future__ import annotations
@@ -38,17 +38,17 @@ _CLOUD_INIT = re.compile(r"[^:]+:(?:[0-9]+/)?vm-[0-9]+-cloudinit")
 _BRIDGE = re.compile(r"\bbridge=([^,]+)")
 _EMULATED = frozenset({"spice", "socket"})
 _MAPPINGS = {"hostpci": "pci", "usb": "usb", "virtiofs": "directory"}
-"""Options that can name a mapping, and the kind of it."""
+"""The options that can name a resource mapping, with the kind of mapping."""
 
 FREED_BY_DEATH = frozenset(
     "backup mounted migrate clone rollback snapshot snapshot-delete suspending suspended".split()  # noqa: SIM905 - a table
 )
-"""Locks of tasks that died with their node: Proxmox VE's own HA takes the same ones off once it has fenced a node."""
+"""Locks of tasks that died with their node. Proxmox VE's HA removes the same locks after it has fenced a node."""
 
 
 @dataclass(frozen=True, slots=True)
 class LocalDisk:
-    """A disk on local ZFS, such as ``scsi0`` of ``32G``. Its dataset is called alike on every node that has a copy."""
+    """A disk on local ZFS, such as ``scsi0`` with ``32G``. Its dataset has the same name on every node."""
 
     key: str
     dataset: str
@@ -57,7 +57,7 @@ class LocalDisk:
 
 @dataclass(frozen=True, slots=True)
 class Mapped:
-    """A device by the name that it has in the whole cluster; its kind is ``pci``, ``usb`` or ``directory``."""
+    """A device that is named by a cluster-wide resource mapping. *kind* is ``pci``, ``usb`` or ``directory``."""
 
     key: str
     kind: str
@@ -85,7 +85,7 @@ class NeededFile:
 
 @dataclass(frozen=True, slots=True)
 class Startup:
-    """When a guest is started among others: by *order*, and last without one. *pause* is in seconds."""
+    """A guest's startup *order* (None starts last), and the *pause* in seconds after its start."""
 
     order: int | None
     pause: int
@@ -93,23 +93,23 @@ class Startup:
 
 @dataclass(frozen=True, slots=True)
 class Needs:
-    """What one guest needs.
+    """What one guest requires of a node.
 
     Attributes:
         memory: in bytes.
-        cpus: how many processors it shows; 0 for a container, which takes what there is.
-        flags: what they have to be able to do.
-        storages: those that have to work on the node: for shared disks, and for a cloud-init image that is made anew.
-        disks: its disks on local ZFS, of which the node needs a copy.
-        bound: what exists on its own node alone, a clause each: it cannot be anywhere else.
-        devices: what it is handed of its own node's hardware, a clause each: it does not start elsewhere as it is.
-        memories: its snapshots that hold its memory on local ZFS, each with the dataset.
-        media: the drives with ISO images, each with its image.
-        shared: what it writes to on shared storage, by the names in its configuration.
-        files: its ISO images, its hookscript and its cloud-init snippets.
+        cpus: the number of vCPUs; 0 for a container, which uses the available CPUs.
+        flags: the required host CPU flags.
+        storages: the storages that must be active on the node, for shared disks and to regenerate a cloud-init image.
+        disks: the disks on local ZFS, of which the node needs a replica.
+        bound: one clause for each resource that exists only on the guest's node and keeps the guest there.
+        devices: one clause for each passed-through host device, with which the guest cannot start on another node.
+        memories: the snapshots that have a RAM state on local ZFS, each with that dataset.
+        media: the drives that hold an ISO image, each with the image.
+        shared: the configuration keys of the disks on shared storage that the guest writes to.
+        files: the ISO images, the hookscript and the cloud-init snippets.
         host_paths: the paths that raw ``lxc.mount.entry`` lines mount, unless they are optional.
         machine: the machine version that a VM is pinned to, or None.
-        mapped: devices of which each node may have its own under the same name.
+        mapped: the devices that each node can provide through a resource mapping.
     """
 
     vmid: int
@@ -163,15 +163,15 @@ def needs(vmid: int, kind: str, conf: GuestConf, storages: Mapping[str, Storage]
                 bound.append(_bound(volume))
         elif role == "card":
             bridges.update(_BRIDGE.findall(value))
-    machine = kind == "qemu"
+    is_vm = kind == "qemu"
     own, mapped = devices(options)
     return Needs(
         vmid=vmid,
         type=kind,
-        name=values.get("name" if machine else "hostname", ""),
+        name=values.get("name" if is_vm else "hostname", ""),
         memory=_memory(values.get("memory", _DEFAULT_MEMORY)) * MIB,
-        cpus=_whole(values.get("sockets", "1")) * _whole(values.get("cores", "1")) if machine else 0,
-        flags=flags_of(values.get("cpu", "").split(",")[0].removeprefix("cputype=")) if machine else frozenset(),
+        cpus=_whole(values.get("sockets", "1")) * _whole(values.get("cores", "1")) if is_vm else 0,
+        flags=flags_of(values.get("cpu", "").split(",")[0].removeprefix("cputype=")) if is_vm else frozenset(),
         bridges=frozenset(bridges),
         storages=frozenset(used),
         disks=tuple(disks),
@@ -187,13 +187,13 @@ def needs(vmid: int, kind: str, conf: GuestConf, storages: Mapping[str, Storage]
         shared=tuple(shared),
         files=tuple(_files(values, media, storages)),
         mapped=mapped,
-        host_paths=() if machine else tuple(_host_paths(options)),
+        host_paths=() if is_vm else tuple(_host_paths(options)),
         machine=pinned_version(values.get("machine", "")),
     )
 
 
 def devices(options: Options) -> tuple[tuple[str, ...], tuple[Mapped, ...]]:
-    """Return what a guest is handed of its own node's hardware, a clause each, and what it is handed by mappings."""
+    """Return one clause for each passed-through host device, and the devices that use resource mappings."""
     own: list[str] = []
     mapped: list[Mapped] = []
     for key, value in options:
@@ -207,34 +207,34 @@ def devices(options: Options) -> tuple[tuple[str, ...], tuple[Mapped, ...]]:
 
 
 def _mapping(key: str, value: str) -> str:
-    """Return the name of the mapping that an option hands to the guest; empty where it names a device of the node."""
-    words = words_of(f",{value}")[1]
+    """Return the resource mapping that an option names, or an empty string if it names a host device."""
+    properties = words_of(f",{value}")[1]
     if key.startswith("virtiofs"):
-        return words.get("dirid", value.partition(",")[0])
-    return words.get("mapping", "")
+        return properties.get("dirid", value.partition(",")[0])
+    return properties.get("mapping", "")
 
 
 @lru_cache(maxsize=1024)
 def _role(key: str) -> str:
-    """Return what an option names, disk, card or device; empty for others. Thousands of guests have the same few."""
+    """Return ``disk``, ``card``, ``device`` or an empty string. Cached, as thousands of guests share a few keys."""
     match = _ROLES.fullmatch(key)
     return match.lastgroup or "" if match else ""
 
 
 def _in_force(conf: GuestConf) -> Options:
-    """Return the options as the next start has them."""
+    """Return the options that apply at the next start, including pending changes."""
     if not conf.pending:
         return conf.options
     pending = dict(conf.pending)
-    gone = {key.lstrip("!") for key in re.split(r"[,; ]+", pending.pop("delete", ""))} | pending.keys()
-    return (*((key, value) for key, value in conf.options if key not in gone), *pending.items())
+    replaced = {key.lstrip("!") for key in re.split(r"[,; ]+", pending.pop("delete", ""))} | pending.keys()
+    return (*((key, value) for key, value in conf.options if key not in replaced), *pending.items())
 
 
 @lru_cache(maxsize=1024)
 def _memory(value: str) -> int:
-    """Return the memory in MiB; ``memory`` is a number, or ``current=NUMBER`` and more since Proxmox VE 8.1."""
-    first, words = words_of(value)
-    return _whole(words.get("current", first.removeprefix("current=")))
+    """Return the memory in MiB. Since Proxmox VE 8.1, ``memory`` can also be a list with ``current=NUMBER``."""
+    first, properties = words_of(value)
+    return _whole(properties.get("current", first.removeprefix("current=")))
 
 
 def _whole(text: str) -> int:
@@ -242,7 +242,7 @@ def _whole(text: str) -> int:
 
 
 def _storage(disk: str) -> Iterator[str]:
-    """Yield the storage that has to work for a disk which is not local; none for a medium, without which it starts."""
+    """Yield the storage that a non-local disk needs. Yield nothing for a CD-ROM, without which the guest starts."""
     volume = first_volume(disk)
     is_medium = "media=cdrom" in disk and not _CLOUD_INIT.match(volume)
     if ":" in volume and not is_medium:
@@ -252,7 +252,9 @@ def _storage(disk: str) -> Iterator[str]:
 def _files(
     values: Mapping[str, str], media: list[tuple[str, str]], storages: Mapping[str, Storage]
 ) -> Iterator[NeededFile]:
-    snippets = [(key, word) for key in ("hookscript", "cicustom") if key in values for word in values[key].split(",")]
+    snippets = [
+        (key, snippet) for key in ("hookscript", "cicustom") if key in values for snippet in values[key].split(",")
+    ]
     for key, text in (*media, *snippets):
         volume = text.rpartition("=")[2]
         storage = storages.get(volume.partition(":")[0])
@@ -269,7 +271,7 @@ def _host_paths(options: Options) -> Iterator[str]:
 
 
 def _is_written(key: str, disk: str) -> bool:
-    """Does the guest itself keep something on a disk? Not on a medium, nor where its firmware has its settings."""
+    """Return whether the guest stores data on a drive. CD-ROMs, cloud-init images and firmware state do not count."""
     name = first_volume(disk)
     firmware = key in ("efidisk0", "tpmstate0")
     return not (firmware or name == "none" or "media=cdrom" in disk or _CLOUD_INIT.match(name))
@@ -300,7 +302,7 @@ def _memories(conf: GuestConf, storages: Mapping[str, Storage]) -> Iterator[tupl
 
 @lru_cache(maxsize=1024)
 def _startup(text: str) -> Startup:
-    words = words_of(f",{text}")[1]
+    properties = words_of(f",{text}")[1]
     first = text.split(",")[0]
-    order = words.get("order", first if first.isdigit() else "")
-    return Startup(int(order) if order.isdigit() else None, _whole(words.get("up", "0")))
+    order = properties.get("order", first if first.isdigit() else "")
+    return Startup(int(order) if order.isdigit() else None, _whole(properties.get("up", "0")))

@@ -112,7 +112,7 @@ def _no_guest_in_ha_error(facts: ClusterFacts, *, promises: Sequence[GuestPromis
 
 
 def _in_transition(found: Sequence[Deviation]) -> bool:
-    """Is a guest being migrated, started or stopped, while no guest has failed?"""
+    """Return whether a guest is being migrated, started or stopped, while no guest has failed."""
     return bool(found) and min(deviation.outlook for deviation in found) is Outlook.IN_TRANSITION
 
 

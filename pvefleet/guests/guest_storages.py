@@ -1,4 +1,4 @@
-"""Which storages guests have their disks on, which of these nodes share, and which are nearly full."""
+"""The storages that guests use: which of them are shared, and which are nearly full."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ from pvefleet.guests.replication_cover import OFF, first_volume, is_shared, is_v
 from pvefleet.guests.snapshot_disks import view
 
 Memory = Mapping[int, tuple[str, int]]
-"""Where the memory of machines is saved, by their numbers, and how many bytes that takes."""
+"""For each VMID, the storage on which the VM's RAM is saved and the size in bytes."""
 _CHAIN = "snapshot-as-volume-chain"
 _GIB = 2**30
 
 
 def storages_of(conf: GuestConf) -> frozenset[str]:
-    """Return the storages that a guest has disks on; media are none of its disks."""
+    """Return the storages that hold a guest's disks. CD-ROMs are not disks."""
     return frozenset(storage for storage, _ in volumes_of(conf))
 
 
 def volumes_of(conf: GuestConf | GuestSnapshot) -> Iterator[tuple[str, str]]:
-    """Yield a guest's disks, now or when a snapshot was taken, each as its storage and its name there."""
+    """Yield the storage and volume name of each disk in a configuration or snapshot."""
     for key, value in conf.options:
         if is_volume(key) and not key.startswith("unused") and "media=cdrom" not in value:
             storage, colon, name = first_volume(value).partition(":")
@@ -38,29 +38,29 @@ def volumes_of(conf: GuestConf | GuestSnapshot) -> Iterator[tuple[str, str]]:
 
 
 def memory_of(conf: GuestConf) -> frozenset[str]:
-    """Return the volumes that hold a machine's memory: those of its snapshots, and the one of a machine hibernated."""
-    found = [conf.get("vmstate"), *(one.get("vmstate") for one in conf.snapshots)]
+    """Return the volumes that hold a VM's RAM state, for its snapshots and for hibernation."""
+    found = [conf.get("vmstate"), *(snapshot.get("vmstate") for snapshot in conf.snapshots)]
     return frozenset(filter(None, found))
 
 
 def shared_storages(facts: ClusterFacts, guest: Guest) -> tuple[str, ...]:
-    """Return those of a guest's storages that several nodes share. *facts* hold REPLICATION."""
+    """Return the shared storages that hold a guest's disks. *facts* must hold REPLICATION."""
     known = view(facts).storages or {}
-    mine = storages_of(guest.conf) if guest.conf else frozenset[str]()
-    return tuple(sorted(name for name in mine if name in known and is_shared(known[name])))
+    used = storages_of(guest.conf) if guest.conf else frozenset[str]()
+    return tuple(sorted(name for name in used if name in known and is_shared(known[name])))
 
 
 def is_chain(storage: Storage | None) -> bool:
-    """Does the storage make each snapshot of a qcow2 disk a volume, on which the next one stands?"""
+    """Return whether the storage keeps snapshots of qcow2 disks as a chain of backing volumes."""
     return storage is not None and (storage.get(_CHAIN) or "0").lower() not in OFF
 
 
 def full_storages(
     facts: ClusterFacts, guests: Iterable[Guest], *, percent: float, memory: Memory | None = None
 ) -> Iterator[Finding]:
-    """Yield the storages of these guests that are fuller than *percent*, and those of which that is not known.
+    """Yield findings for the guests' storages that are more than *percent* full or whose usage is unknown.
 
-    The *memory* that is saved at once counts as if it were there. *facts* hold ROOM and REPLICATION.
+    The RAM states in *memory*, which are about to be saved, count as used. *facts* must hold ROOM and REPLICATION.
     """
     found: dict[tuple[Kind, str, str], dict[str, str]] = defaultdict(dict)
     for (node, name), risk in _risks(facts, guests, percent, memory or {}).items():
@@ -77,7 +77,7 @@ def without_room(
     accepted: Collection[str],
     memory: Memory | None = None,
 ) -> dict[int, str]:
-    """Return the guests that use such a storage and why, unless that risk was *accepted* as ``CODE:SUBJECT``."""
+    """Return the guests on a nearly full or unread storage, with the reason, unless *accepted* as ``CODE:SUBJECT``."""
     risks = _risks(facts, guests, percent, memory or {})
     found = {}
     for guest in guests:
@@ -90,7 +90,7 @@ def without_room(
 
 @dataclass(frozen=True, slots=True)
 class _Risk:
-    """What speaks against snapshots on a storage: the kind of finding, its message, and what was seen."""
+    """A risk for snapshots on a storage: the kind of finding, its message and its evidence."""
 
     kind: Kind
     why: str
@@ -98,7 +98,7 @@ class _Risk:
 
 
 def _used(guest: Guest, memory: Memory) -> tuple[str, ...]:
-    """Return the storages that a snapshot of the guest takes room on."""
+    """Return the storages on which a snapshot of the guest uses space."""
     saved = {memory[guest.vmid][0]} if guest.vmid in memory else frozenset[str]()
     return tuple(sorted(saved | (storages_of(guest.conf) if guest.conf else frozenset())))
 
@@ -106,12 +106,12 @@ def _used(guest: Guest, memory: Memory) -> tuple[str, ...]:
 def _risks(
     facts: ClusterFacts, guests: Iterable[Guest], percent: float, memory: Memory
 ) -> Mapping[tuple[str, str], _Risk]:
-    """Return what speaks against snapshots on these guests' storages, by node and storage.
+    """Return the risks for snapshots on these guests' storages, by node and storage.
 
-    Of a node that cannot be changed now nothing is said: its guests are told of as such.
+    Nodes whose /etc/pve is not writable are skipped, because their guests get a separate finding.
     """
     guests = tuple(guests)
-    coming = _coming(facts, guests, memory)
+    ram_bytes = _coming(facts, guests, memory)
     used: dict[str, set[str]] = defaultdict(set)
     for guest in guests:
         used[guest.node].update(_used(guest, memory))
@@ -120,22 +120,22 @@ def _risks(
         if node.name not in used or not cluster_health.pmxcfs_writable(facts, node=node.name).met:
             continue
         read = node.room.storages.value if node.room else None
-        rows = {one.name: one for one in read or ()}
+        rows = {storage.name: storage for storage in read or ()}
         for name in sorted(used[node.name]):
-            row, more = rows.get(name), coming.get((node.name, name), 0)
+            row, more = rows.get(name), ram_bytes.get((node.name, name), 0)
             if read is None or (row and row.status == "inactive"):
                 why = f"the usage of storage {name} is unknown"
                 seen = "pvesm status returned no result" if read is None else "the storage is inactive"
                 found[node.name, name] = _Risk(STORAGE_ROOM_UNKNOWN, why, seen)
             elif row and row.total and (full := 100.0 * (1 - (row.available - more / 1024) / row.total)) > percent:
-                word, saved = ("would be", f" including {more / _GIB:.1f} GiB of RAM state") if more else ("is", "")
-                why = f"storage {name} {word} more than {percent:g} % full"
+                verb, saved = ("would be", f" including {more / _GIB:.1f} GiB of RAM state") if more else ("is", "")
+                why = f"storage {name} {verb} more than {percent:g} % full"
                 found[node.name, name] = _Risk(STORAGE_NEARLY_FULL, why, f"{full:.0f} % full{saved}")
     return found
 
 
 def _coming(facts: ClusterFacts, guests: Iterable[Guest], memory: Memory) -> Mapping[tuple[str, str], int]:
-    """Return how many bytes of memory each storage of each node takes at once; what nodes share takes that of all."""
+    """Return the bytes of RAM state to be saved, by node and storage. A shared storage receives those of all nodes."""
     known = view(facts).storages or {}
     sums: dict[tuple[str, str], int] = {}
     for guest in guests:
@@ -143,6 +143,6 @@ def _coming(facts: ClusterFacts, guests: Iterable[Guest], memory: Memory) -> Map
             continue
         name, size = memory[guest.vmid]
         shared = name in known and is_shared(known[name])
-        for node in [one.name for one in facts.responding_nodes] if shared else [guest.node]:
+        for node in [member.name for member in facts.responding_nodes] if shared else [guest.node]:
             sums[node, name] = sums.get((node, name), 0) + size
     return sums

@@ -1,7 +1,7 @@
-"""The last copy of a guest's data: who has its disks, and what may be taken away without costing the guest the last.
+"""Protect the last copy of a guest's data: check which nodes have its disks before any of them are removed.
 
-Only what replication can copy counts, which is on ZFS. A guest's data is where its volumes were seen: what was not seen
-is no proof that they are there.
+Only volumes that can be replicated, which are on ZFS, are considered. A node counts as having a volume only if the
+volume was actually read there.
 """
 
 from __future__ import annotations
@@ -23,56 +23,56 @@ from pvefleet.guests.replication_view import ReplicationView, has_no_zfs
 from pvefleet.guests.snapshot_disks import REPLICATION, pools, view
 
 MUCH_OLDER = 86400
-"""A node whose disks are so many seconds behind a copy of them does not have the guest's data any more."""
+"""Seconds. If a node's disks are this much older than a replica, the node no longer has the guest's current data."""
 _EMPTY = Pool({}, {})
 
 
 def findings(facts: ClusterFacts, going: Iterable[tuple[int, str]], *, overwritten: bool = False) -> Iterator[Finding]:
-    """Yield each guest that would lose the last of its data.
+    """Yield a finding for each guest that would lose the last copy of its data.
 
     Args:
-        facts: with REPLICATION, GUEST_CONFIGS and ZFS.
-        going: guests, each with a node that is to lose what it has of it; all of them go.
-        overwritten: does a run of replication take it away? Nothing can be sent on top of what is not a copy.
+        facts: must hold REPLICATION, GUEST_CONFIGS and ZFS.
+        going: pairs of a VMID and a node that loses its volumes of that guest. All of them are removed together.
+        overwritten: a replication run would destroy the data. A run cannot overwrite a volume that is not a replica.
     """
     nodes: dict[int, list[str]] = {}
     for vmid, node in going:
         nodes.setdefault(vmid, []).append(node)
-    ground = _ground(facts)
+    state = _ground(facts)
     for vmid, losing in nodes.items():
         for node in losing:
-            if found := ground.loss(vmid, node, losing, overwritten=overwritten):
+            if found := state.loss(vmid, node, losing, overwritten=overwritten):
                 yield found
                 break
 
 
 def nothing_last(facts: ClusterFacts, *, going: Iterable[tuple[int, str]], overwritten: bool = False) -> Verdict:
-    """Does every guest keep its data, if these nodes lose what they have of it? Takes what :func:`findings` does."""
+    """Check that no guest loses the last copy of its data. The arguments are as for :func:`findings`."""
     first = next(findings(facts, going, overwritten=overwritten), None)
     return MET if first is None else unmet(first.message)
 
 
 def copies_of(view: ReplicationView, jobs: Collection[str]) -> tuple[tuple[int, str], ...]:
-    """Return what goes with these jobs and their copies, and with the jobs that are being removed already."""
+    """Return the replicas, as VMID and node, of these jobs and of the jobs that are already being removed."""
     going = (job for job in view.jobs if job.id in jobs or job.remove_job == "full")
     return tuple((job.guest, copies_to(view, job)) for job in going)
 
 
 def copies_on(facts: ClusterFacts, nodes: Collection[str]) -> tuple[tuple[int, str], ...]:
-    """Return every guest of other nodes, with each of these: what they have of it goes with them."""
-    ground = _ground(facts)
-    copied = {(job.guest, copies_to(ground.view, job)) for job in ground.view.jobs}
-    guests = (vmid for vmid, (owner, _) in (ground.view.guests or {}).items() if owner not in nodes)
-    return tuple((vmid, node) for vmid in guests for node in nodes if node in ground.pools or (vmid, node) in copied)
+    """Return the replicas, as VMID and node, that *nodes* may hold for the guests of other nodes."""
+    state = _ground(facts)
+    copied = {(job.guest, copies_to(state.view, job)) for job in state.view.jobs}
+    guests = (vmid for vmid, (owner, _) in (state.view.guests or {}).items() if owner not in nodes)
+    return tuple((vmid, node) for vmid in guests for node in nodes if node in state.pools or (vmid, node) in copied)
 
 
 def copies_kept(facts: ClusterFacts, *, nodes: Collection[str]) -> Verdict:
-    """Does every guest keep its data, if these nodes go with all that they have?"""
+    """Check that every guest keeps its data if *nodes* are removed with all their volumes."""
     return nothing_last(facts, going=copies_on(facts, nodes))
 
 
 def copies_spare(facts: ClusterFacts, *, jobs: Collection[str]) -> Verdict:
-    """Does every guest keep its data, if these jobs go with their copies?"""
+    """Check that every guest keeps its data if *jobs* are removed with their replicas."""
     seen = view(facts)
     if seen.file is None:
         return unmet("replication.cfg could not be read")
@@ -80,21 +80,21 @@ def copies_spare(facts: ClusterFacts, *, jobs: Collection[str]) -> Verdict:
 
 
 def lacking_disks(facts: ClusterFacts, vmid: int) -> tuple[str, ...]:
-    """Return the disks of a guest that its own node was seen not to have. *facts* hold the same."""
-    ground = _ground(facts)
-    pool = ground.pools.get(ground.view.node_of(vmid))
-    disks = ground.disks(vmid) or frozenset()
+    """Return the guest's disks that are known to be missing on its owner. *facts* are as for :func:`findings`."""
+    state = _ground(facts)
+    pool = state.pools.get(state.view.node_of(vmid))
+    disks = state.disks(vmid) or frozenset()
     return () if pool is None else tuple(name for name in sorted(disks) if name not in pool.datasets)
 
 
 @dataclass(frozen=True, slots=True)
 class _Stake:
-    """What a node would lose of a guest.
+    """The volumes of one guest that a node would lose.
 
     Attributes:
-        disks: the datasets of the guest's disks; None where its configuration, or the storages, were not read.
-        mine: those that the node has; None where that was not seen.
-        pool: the node's; None where it was not read.
+        disks: the datasets of the guest's disks; None if its configuration or storage.cfg was not read.
+        mine: the datasets among them that the node has; None if that is unknown.
+        pool: the node's pools; None if they were not read.
     """
 
     vmid: int
@@ -103,25 +103,27 @@ class _Stake:
     pool: Pool | None
 
     def is_copy(self, name: str) -> bool:
-        """Has replication of this guest ever come to its end there? Else it is nobody's copy."""
+        """Return whether the dataset has a replication snapshot of this guest. Otherwise it is not a replica."""
         own = f"{REPLICATION}{self.vmid}-"
-        return self.pool is not None and any(one.name.startswith(own) for one in self.pool.snapshots.get(name, ()))
+        return self.pool is not None and any(
+            snapshot.name.startswith(own) for snapshot in self.pool.snapshots.get(name, ())
+        )
 
 
 @dataclass(frozen=True, slots=True)
 class _Ground:
-    """What is looked at for every guest: replication, and the pools of each node that was read."""
+    """The data that is shared by the checks of all guests: replication, and the pools of each node that was read."""
 
     view: ReplicationView
     pools: Mapping[str, Pool]
 
     def disks(self, vmid: int) -> frozenset[str] | None:
-        """Return the guest's disks; None where its configuration, or the storages, were not read."""
+        """Return the guest's disks, or None if its configuration or storage.cfg was not read."""
         conf, storages = self.view.configs.get(vmid), self.view.storages
         return disks_of(vmid, conf, storages) if conf is not None and storages is not None else None
 
     def loss(self, vmid: int, node: str, going: Collection[str], *, overwritten: bool) -> Finding | None:
-        """Return why *node* may not lose what it has of a guest, where all of *going* do; None where it may."""
+        """Return why *node* must keep its volumes of a guest if all nodes in *going* lose theirs, or None."""
         if self.view.guests is None:
             message = (
                 f"cannot check whether {node} has the last copy of the data of guest {vmid}: the guest list could not "
@@ -131,27 +133,27 @@ class _Ground:
         owner = self.view.node_of(vmid)
         pool, disks = self.pools.get(node), self.disks(vmid)
         stake = _Stake(vmid, disks, _mine(vmid, disks, pool), pool)
-        # A guest whose disks no job can copy has no copies anywhere.
+        # A guest without replicable disks has no replicas.
         if owner in ("", node) or disks == frozenset() or stake.mine == frozenset():
             return None
         why = {}
         for other in dict.fromkeys((owner, *sorted((self.view.nodes or frozenset()) | self.pools.keys()))):
             if other in going:
                 continue
-            theirs = self.pools.get(other)
-            if theirs is None:
+            other_pool = self.pools.get(other)
+            if other_pool is None:
                 lacks = "could not be read"
             elif other == owner:
-                lacks = self._lacks_own(stake, theirs, overwritten)
+                lacks = self._lacks_own(stake, other_pool, overwritten)
             else:
-                lacks = _lacks_copy(stake, theirs)
+                lacks = _lacks_copy(stake, other_pool)
             if not lacks:
                 return None
             why[other] = lacks
         evidence = [f"{name} {lacks}" for name, lacks in why.items()]
-        if silent := [name for name in (node, *why) if name not in self.pools]:
+        if unread := [name for name in (node, *why) if name not in self.pools]:
             message = (
-                f"{node} may have the last copy of the data of guest {vmid}: {', '.join(silent)} could not be read"
+                f"{node} may have the last copy of the data of guest {vmid}: {', '.join(unread)} could not be read"
             )
         else:
             cause = why.get(owner, "would lose its copy as well")
@@ -159,7 +161,7 @@ class _Ground:
         return LAST_COPY_WOULD_GO.finding(str(vmid), message, evidence)
 
     def _lacks_own(self, stake: _Stake, theirs: Pool, overwritten: bool) -> str:
-        """Return why the guest's own node does not have what would be lost; empty where it has."""
+        """Return why the guest's owner does not have the data that would be lost, or an empty string if it has."""
         needed = stake.disks if stake.mine is None else stake.mine
         if needed is None:
             return "did not report the guest's disks"
@@ -170,27 +172,31 @@ class _Ground:
         conf = self.view.configs.get(stake.vmid)
         parent = conf.get("parent") if conf else None
         for name in filter(stake.is_copy, sorted(needed)):
-            ours = stake.pool.snapshots[name]
-            if {one.guid for one in theirs.snapshots.get(name, ())}.isdisjoint(one.guid for one in ours):
+            replica_snapshots = stake.pool.snapshots[name]
+            if {snapshot.guid for snapshot in theirs.snapshots.get(name, ())}.isdisjoint(
+                snapshot.guid for snapshot in replica_snapshots
+            ):
                 if overwritten:
                     continue
                 return f"has a different volume named {name}, with no snapshot in common"
-            newest = max(theirs.snapshots[name], key=lambda one: one.txg)
-            behind = max(one.created for one in ours) - newest.created
-            # One that was taken back to a snapshot is meant to be as old as that.
+            newest = max(theirs.snapshots[name], key=lambda snapshot: snapshot.txg)
+            behind = max(snapshot.created for snapshot in replica_snapshots) - newest.created
+            # A guest that was rolled back to a snapshot is expected to be as old as that snapshot.
             if behind > MUCH_OLDER and newest.name != parent:
                 return f"has a version of {name} that is {span(behind)} older"
         return ""
 
     def _may_lag(self, theirs: Pool, disks: frozenset[str], overwritten: bool) -> str:
-        """Return why disks may be behind what nobody has seen; empty where they cannot be by much.
+        """Return why the owner's disks may be much older than a replica that was not read, or an empty string.
 
-        Nothing can be sent on top of anything from disks that have no snapshot.
+        A disk without snapshots is safe, because replication cannot overwrite anything from it.
         """
         if not overwritten:
             return "may have different or older disks"
-        newest = [max((one.created for one in theirs.snapshots.get(name, ())), default=None) for name in disks]
-        ages = [self.view.clock - one for one in newest if one is not None]
+        newest = [
+            max((snapshot.created for snapshot in theirs.snapshots.get(name, ())), default=None) for name in disks
+        ]
+        ages = [self.view.clock - created for created in newest if created is not None]
         return f"has disks whose last snapshot is {span(max(ages))} old" if max(ages, default=0) > MUCH_OLDER else ""
 
 
@@ -203,7 +209,7 @@ def _ground(facts: ClusterFacts) -> _Ground:
 
 
 def _lacks_copy(stake: _Stake, theirs: Pool) -> str:
-    """Return why another node has no copy that could stand in for what would be lost; empty where it has."""
+    """Return why another node's replica cannot replace the data that would be lost, or an empty string if it can."""
     disks = (stake.disks or frozenset()) | (stake.mine or frozenset())
     if not disks <= theirs.datasets.keys():
         return "has an incomplete replica" if disks & theirs.datasets.keys() else "has no replica"
@@ -213,21 +219,21 @@ def _lacks_copy(stake: _Stake, theirs: Pool) -> str:
     if stake.pool is None:
         return "has a replica that may be older"
     for name in filter(stake.is_copy, stake.mine or ()):
-        known = {one.guid for one in theirs.snapshots.get(name, ())}
-        if known.isdisjoint(one.guid for one in stake.pool.snapshots[name]):
+        known = {snapshot.guid for snapshot in theirs.snapshots.get(name, ())}
+        if known.isdisjoint(snapshot.guid for snapshot in stake.pool.snapshots[name]):
             return f"has a different volume named {name}"
     behind = (_moment(stake.pool, stake.mine or ()) or 0) - moment
     return f"has a replica that is {span(behind)} older" if behind > 0 else ""
 
 
 def _moment(pool: Pool, names: Collection[str]) -> int | None:
-    """Return the latest moment that these disks have in common in a pool."""
-    latest = latest_common([{one.name for one in pool.snapshots.get(name, ())} for name in names])
+    """Return the time of the latest replication snapshot that these datasets share."""
+    latest = latest_common([{snapshot.name for snapshot in pool.snapshots.get(name, ())} for name in names])
     return latest[0] if latest else None
 
 
 def _mine(vmid: int, disks: frozenset[str] | None, pool: Pool | None) -> frozenset[str] | None:
-    """Return which of the guest's disks a node has; None where that was not seen. Without a list, names tell."""
+    """Return the guest's disks in *pool*, or None if it was not read. If *disks* is None, match by volume name."""
     if pool is None:
         return None
     return disks & pool.datasets.keys() if disks is not None else frozenset(of_guest(pool.datasets, vmid))

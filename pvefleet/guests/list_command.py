@@ -11,7 +11,7 @@ from pvefleet.guests.selector import Selector, TermKind, parse
 
 
 def list_guests(fleet: Fleet, text: str) -> GuestListReport:
-    """Return the guests that the selector *text* means; ``-H`` narrows them to its nodes."""
+    """Return the guests that the selector *text* selects. ``-H`` limits them to the named nodes."""
     selector = parse(text)
     facts = fleet.facts(Section.GUESTS, Section.GUEST_CONFIGS, Section.BLACK_BOX)
     return guest_list(facts, selector, fleet.nodes_named)

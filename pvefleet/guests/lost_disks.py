@@ -1,6 +1,7 @@
-"""Guests whose own node does not have their disks any more, while copies of them are left: which, how old, what to do.
+"""Find guests whose disks are missing on their own node while replicas remain on other nodes.
 
-The node was installed anew, or its pool has failed or was not imported. What was not read is not missing.
+This happens if the node was reinstalled, or if its pool has failed or was not imported. A disk on a node that was not
+read does not count as missing.
 """
 
 from __future__ import annotations
@@ -24,11 +25,11 @@ from pvefleet.guests.snapshot_disks import view
 
 _OF_GUEST = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-disk-[^/]*$")
 _HALF = frozenset({"create", "destroyed"})
-"""Locks of guests whose disks are just being made, or removed."""
+"""The locks of guests whose disks are being created or removed."""
 
 
 def disks_of(vmid: int, conf: GuestConf, storages: Mapping[str, Storage]) -> frozenset[str]:
-    """Return the datasets of the disks that a guest works with, and that replication copies."""
+    """Return the datasets of the guest's disks that are in use and are replicated."""
     copied = copied_volumes(vmid, conf, storages)
     return frozenset(
         copied[volume.name]
@@ -39,7 +40,7 @@ def disks_of(vmid: int, conf: GuestConf, storages: Mapping[str, Storage]) -> fro
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """The latest moment, in seconds since the epoch, that all disks of a guest on a node have in common, if any."""
+    """A replica on *node*, with the Unix time of the latest snapshot that all its disks share, if there is one."""
 
     node: str
     moment: int | None
@@ -47,12 +48,12 @@ class Held:
 
 @dataclass(frozen=True, slots=True)
 class WithoutDisks:
-    """A guest whose own node does not have its disks, while another one has copies of them.
+    """A guest whose disks are missing on its own node, while another node has replicas of them.
 
     Attributes:
-        missing: the datasets that are not there.
-        unseen: the pools that are not there at all: a disk may have failed, or a pool was not imported.
-        copies: what others have, the newest first.
+        missing: the missing datasets.
+        unseen: the pools that are missing entirely, because a disk has failed or the pool was not imported.
+        copies: the replicas on other nodes, newest first.
     """
 
     vmid: int
@@ -62,13 +63,13 @@ class WithoutDisks:
     copies: tuple[Held, ...]
 
     def age(self, view: ReplicationView) -> float | None:
-        """Return how many seconds old the newest copy is that could be run; None where none could."""
+        """Return the age in seconds of the newest usable replica, or None if none is usable."""
         best = self.copies[0]
         return None if best.moment is None else view.owners[best.node].clock - best.moment
 
 
 def without_disks(view: ReplicationView) -> Mapping[int, WithoutDisks]:
-    """Return the guests whose data is elsewhere alone, by number. *view* is of REPLICATION and GUEST_CONFIGS."""
+    """Return the guests whose data exists only on other nodes, by VMID. *view* needs REPLICATION and GUEST_CONFIGS."""
     if view.storages is None or view.guests is None:
         return {}
     found = {}
@@ -87,23 +88,26 @@ def without_disks(view: ReplicationView) -> Mapping[int, WithoutDisks]:
 
 @cached_per_facts
 def guests_without_disks(facts: ClusterFacts) -> Mapping[int, WithoutDisks]:
-    """Return the same of the facts themselves."""
+    """Return the cached result of :func:`without_disks` for *facts*."""
     return without_disks(view(facts))
 
 
 def _copies(view: ReplicationView, owner: str, disks: frozenset[str], missing: frozenset[str]) -> list[Held]:
     found = []
     for node in view.owners.values():
-        # A disk without replication's snapshots is no copy: a migration may just have brought it.
+        # A disk without replication snapshots is not a replica: a migration may just have created it.
         if node.name != owner and node.disks is not None and not missing.isdisjoint(node.held or ()):
             moments = [(node.held or {}).get(name, frozenset()) for name in disks]
             latest = latest_common(moments) if disks <= node.disks else None
             found.append(Held(node.name, latest[0] if latest else None))
-    return sorted(found, key=lambda one: (-(one.moment or 0), one.node))
+    return sorted(found, key=lambda replica: (-(replica.moment or 0), replica.node))
 
 
 def unsure(view: ReplicationView) -> bool:
-    """Does a copy have a disk that the guest's own node has not? Only its configuration says whether it is in use."""
+    """Return whether a replica has a disk that the owner lacks, for a guest whose configuration was not read.
+
+    Only the configuration shows whether that disk is still in use.
+    """
     jobs = {job.guest for job in view.jobs} - view.configs.keys()
     for node in view.owners.values():
         for name in node.held or () if jobs else ():
@@ -116,7 +120,7 @@ def unsure(view: ReplicationView) -> bool:
 
 
 def of_guest(names: Iterable[str], vmid: int) -> Iterator[str]:
-    """Yield those of these datasets that bear a guest's number."""
+    """Yield the datasets among *names* whose name contains the guest's VMID."""
     for name in names:
         match = _OF_GUEST.search(name)
         if match is not None and int(match[1]) == vmid:
@@ -126,26 +130,28 @@ def of_guest(names: Iterable[str], vmid: int) -> Iterator[str]:
 def lost_disk_findings(
     view: ReplicationView, lost: Iterable[WithoutDisks], failing: Mapping[int, str]
 ) -> Iterator[Finding]:
-    """Yield the guests whose data is elsewhere alone, each with its copy and the command that runs it from there.
+    """Yield a finding for each guest in *lost*, with its replicas and the command that starts it from the newest.
 
-    *failing* has what their jobs say of it, by the guest's number.
+    *failing* maps a VMID to the error that its replication jobs report.
     """
-    for one in lost:
-        age, best = one.age(view), one.copies[0]
-        evidence = [f"missing on {one.node}: {', '.join(one.missing)}"]
+    for guest in lost:
+        age, best = guest.age(view), guest.copies[0]
+        evidence = [f"missing on {guest.node}: {', '.join(guest.missing)}"]
         evidence += [
-            f"{one.node} has no ZFS pool {pool}; check with zpool import whether it can be imported"
-            for pool in one.unseen
+            f"{guest.node} has no ZFS pool {pool}; check with zpool import whether it can be imported"
+            for pool in guest.unseen
         ]
-        for copy in one.copies:
+        for copy in guest.copies:
             old = "incomplete, or its disks have no replication snapshot in common"
             if copy.moment is not None:
                 old = f"{span(view.owners[copy.node].clock - copy.moment)} old"
             evidence.append(f"replica on {copy.node}: {old}")
-        if one.vmid in failing:
-            evidence.append(failing[one.vmid])
+        if guest.vmid in failing:
+            evidence.append(failing[guest.vmid])
         left = f"only an incomplete replica remains on {best.node}"
         if age is not None:
-            left = f"the {'newest' if len(one.copies) > 1 else 'only'} replica is on {best.node} and is {span(age)} old"
-        message = f"the disks of guest {one.vmid} are missing on {one.node}: {left}"
-        yield DISKS_GONE_COPIES_LEFT.finding(str(one.vmid), message, evidence, node=best.node)
+            left = (
+                f"the {'newest' if len(guest.copies) > 1 else 'only'} replica is on {best.node} and is {span(age)} old"
+            )
+        message = f"the disks of guest {guest.vmid} are missing on {guest.node}: {left}"
+        yield DISKS_GONE_COPIES_LEFT.finding(str(guest.vmid), message, evidence, node=best.node)

@@ -1,7 +1,8 @@
-"""The volumes of a migrating guest: the part of :mod:`pvefleet.guests.node_fit` that checks them, and what is sent.
+"""The volumes of a migrating guest: which of them block the migration, and how the others are sent.
 
-Local disks go, whatever storage they are on; what stays is bound to its node by name, or made of another guest's disk.
-Volumes that only a snapshot, or a pending change, names have to go as well.
+This is part of :mod:`pvefleet.guests.node_fit`. Local disks are migrated from any storage, unless they are tied to
+their node by a host path or based on another guest's disk. Volumes that only a snapshot or a pending change refers to
+must be migrated too.
 """
 
 from __future__ import annotations
@@ -21,11 +22,11 @@ from pvefleet.guests.target_node import TargetNode
 
 _DRIVE = re.compile(r"(?:(?:ide|sata|scsi|virtio|mp|unused)[0-9]+|efidisk0|tpmstate0|rootfs|vmstate)")
 _BASE = re.compile(r":(?:[0-9]+/)?((?:base|basevol)-[0-9]+-[^/]+)/")
-"""The template's volume that a linked clone names before its own."""
+"""The template's base volume, which precedes a linked clone's own volume in its name."""
 _OWNER = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]+)-")
 _CLOUD_INIT = re.compile(r"vm-[0-9]+-cloudinit")
 _TYPES = frozenset({"dir", "btrfs", "zfspool", "lvmthin", "lvm"})
-"""Types of local storage whose volumes can be sent."""
+"""The types of local storage whose volumes can be migrated."""
 _OFF = frozenset({"0", "no", "off", "false"})
 
 
@@ -43,15 +44,15 @@ class MigratingGuest:
 
 @dataclass(slots=True)
 class _Volume:
-    """A volume by all that name it.
+    """A volume, combined from all references to it in a configuration.
 
     Attributes:
-        key: where the configuration names it first.
-        medium: is it nothing but a medium in a drive?
-        shared, replicated: does any of them say so?
-        attached: does the guest itself name it, and not a snapshot or a pending change alone?
-        memory: does it hold the guest's memory?
-        snapshots: those that name it.
+        key: the first option that refers to the volume.
+        medium: every reference is a CD-ROM.
+        shared, replicated: at least one reference has this property.
+        attached: the current configuration refers to it, and not only a snapshot or a pending change.
+        memory: the volume holds a RAM state.
+        snapshots: the snapshots that refer to it.
     """
 
     name: str
@@ -76,13 +77,13 @@ def volume_reasons(
 
 
 def cloned_from(conf: GuestConf) -> frozenset[int]:
-    """Return the templates on whose disks a guest's own stand."""
+    """Return the templates of which the guest's disks are linked clones."""
     found = (_BASE.search(value) for key, value in conf.options if _is_drive(key))
     return frozenset(int(base[1].split("-")[1]) for base in found if base)
 
 
 def sent_by_zfs(guest: MigratingGuest, storages: Mapping[str, Storage]) -> Iterator[str]:
-    """Yield the datasets that go by ``zfs send``: all of a guest's, but disks that QEMU itself carries over."""
+    """Yield the datasets that are migrated with ``zfs send``, which excludes the disks that QEMU mirrors itself."""
     for volume in _volumes(guest.conf):
         storage = storages.get(volume.name.partition(":")[0])
         if storage is None or storage.type != REPLICABLE or is_shared(storage):
@@ -94,18 +95,18 @@ def sent_by_zfs(guest: MigratingGuest, storages: Mapping[str, Storage]) -> Itera
 
 
 def sent_whole(conf: GuestConf, storages: Mapping[str, Storage]) -> Iterator[tuple[str, int]]:
-    """Yield storage and bytes of each disk on files or LVM of the guest's own node, as large as it can become."""
+    """Yield the storage and the maximum size in bytes of each local disk on a file or LVM storage."""
     for key, value in conf.options:
-        first, words = words_of(value)
+        first, properties = words_of(value)
         storage = storages.get(first.partition(":")[0])
         if not _is_drive(key) or storage is None or is_shared(storage) or storage.type == REPLICABLE:
             continue
-        if words.get("media") != "cdrom":
-            yield storage.id, bytes_of(words.get("size", "")) or 0
+        if properties.get("media") != "cdrom":
+            yield storage.id, bytes_of(properties.get("size", "")) or 0
 
 
 def _volumes(conf: GuestConf) -> Iterator[_Volume]:
-    """Return every volume that the configuration names, anywhere, once."""
+    """Return each volume that any section of the configuration refers to, once."""
     found: dict[str, _Volume] = {}
     _add(found, conf.options, attached=True)
     _add(found, conf.pending)
@@ -118,12 +119,12 @@ def _add(found: dict[str, _Volume], options: Options, *, attached: bool = False,
     for key, value in options:
         if not _is_drive(key):
             continue
-        first, words = words_of(value)
+        first, properties = words_of(value)
         name = first.removeprefix("volume=").removeprefix("file=")
         volume = found.setdefault(name, _Volume(name, f"{key} of snapshot {snapshot}" if snapshot else key))
-        volume.medium &= words.get("media") == "cdrom"
-        volume.shared |= words.get("shared", "0").lower() not in _OFF
-        volume.replicated |= words.get("replicate", "1").lower() not in _OFF
+        volume.medium &= properties.get("media") == "cdrom"
+        volume.shared |= properties.get("shared", "0").lower() not in _OFF
+        volume.replicated |= properties.get("replicate", "1").lower() not in _OFF
         volume.attached |= attached
         volume.memory |= key == "vmstate"
         if snapshot:
@@ -136,7 +137,7 @@ def _is_drive(key: str) -> bool:
 
 
 def _obstacle(guest: MigratingGuest, volume: _Volume, storages: Mapping[str, Storage], there: TargetNode) -> str:
-    """Return why a volume keeps its guest; empty where it does not."""
+    """Return why a volume blocks the migration, or an empty string if it does not."""
     key, name = volume.key, volume.name
     eject = f"; eject it: qm set {guest.vmid} --{key} none,media=cdrom" if volume.attached else ""
     if name.startswith("/"):
@@ -157,7 +158,7 @@ def _obstacle(guest: MigratingGuest, volume: _Volume, storages: Mapping[str, Sto
 
 
 def _local(guest: MigratingGuest, volume: _Volume, storage: Storage, target: str) -> str:
-    """Return why a volume on a storage of its own node cannot be sent."""
+    """Return why a volume on local storage cannot be migrated, or an empty string."""
     key, name, kind = volume.key, volume.name, storage.type
     if kind not in _TYPES:
         return f"disk {key} is on storage {storage.id}, whose type {kind} does not support migration"
@@ -176,12 +177,14 @@ def _local(guest: MigratingGuest, volume: _Volume, storage: Storage, target: str
 
 
 def _snapshots(guest: MigratingGuest, volume: _Volume, storage: Storage, target: str) -> str:
-    """Return why a volume cannot be sent with its snapshots, or with the format that could hold some."""
+    """Return why a volume's snapshots or its qcow2 format block the migration, or an empty string."""
     key, kind, qcow2 = volume.key, storage.type, volume.name.endswith(".qcow2")
-    comes_whole = not (guest.job and volume.replicated and kind == REPLICABLE)
-    if volume.snapshots and guest.type == "qemu" and guest.running and comes_whole:
-        way = f", or replicate it: {PROGRAM} replication.create {guest.vmid} {target}" if kind == REPLICABLE else ""
-        return f"local disk {key} has snapshots, which blocks live migration; shut down the VM first{way}"
+    copied_in_full = not (guest.job and volume.replicated and kind == REPLICABLE)
+    if volume.snapshots and guest.type == "qemu" and guest.running and copied_in_full:
+        alternative = (
+            f", or replicate it: {PROGRAM} replication.create {guest.vmid} {target}" if kind == REPLICABLE else ""
+        )
+        return f"local disk {key} has snapshots, which blocks live migration; shut down the VM first{alternative}"
     chain = (storage.get("snapshot-as-volume-chain") or "0").lower() not in _OFF
     kept = kind in (REPLICABLE, "btrfs") or (guest.type == "qemu" and qcow2 and not chain)
     if volume.snapshots and not kept:
@@ -192,7 +195,7 @@ def _snapshots(guest: MigratingGuest, volume: _Volume, storage: Storage, target:
 
 
 def _unreplicated(guest: MigratingGuest, volume: _Volume, where: str) -> str:
-    """Return that a volume makes every run of the job fail with which the migration begins."""
+    """Return an obstacle if the volume makes the replication run fail with which the migration begins."""
     if not (guest.job and volume.replicated):
         return ""
     return (

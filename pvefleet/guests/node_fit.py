@@ -243,10 +243,11 @@ def _live_reasons(vm: MigratingGuest, source: TargetNode, target: TargetNode) ->
     if cpu in _HOST_CPU_TYPES and source.machinery is None:
         yield Doubt(source.name, _HARDWARE)
     elif cpu in _HOST_CPU_TYPES and source.machinery and target.machinery:
-        here, there = source.machinery.model, target.machinery.model
-        if here and there and here != there:
+        source_cpu, target_cpu = source.machinery.model, target.machinery.model
+        if source_cpu and target_cpu and source_cpu != target_cpu:
             yield Obstacle(
-                f"the VM has CPU type {cpu}, and {target.name} has a different CPU: {there} instead of {here}"
+                f"the VM has CPU type {cpu}, and {target.name} has a different CPU: "
+                f"{target_cpu} instead of {source_cpu}"
             )
     machine = (source.qemu.running.get(vm.vmid) if source.qemu else None) or pinned_version(
         vm.conf.get("machine") or ""

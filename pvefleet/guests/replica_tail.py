@@ -1,7 +1,8 @@
-"""What the next run of a replication job would take away on its target: writes and snapshots that the source lacks.
+"""Find what the next run of a replication job would destroy on its target: writes and snapshots the source lacks.
 
-A run makes the target an exact copy: ``zfs recv -F`` rolls its volumes back to the newest snapshot that both sides
-have, and removes what the source has not. A node that had the guest before loses all that it wrote after its last run.
+A run makes the target an exact copy of the source. ``zfs recv -F`` rolls the target's volumes back to the newest common
+snapshot and removes what the source does not have. A former owner of the guest therefore loses everything that it wrote
+after its last replication.
 """
 
 from __future__ import annotations
@@ -20,22 +21,23 @@ from pvefleet.guests.replication_cover import dataset_of, replicated_volumes
 from pvefleet.guests.replication_view import ReplicationView, replication_view
 
 MOUNTED = 128 * 1024
-"""Bytes that a container's file system may have been written to by nothing but being mounted.
+"""The bytes that merely mounting a container's file system may write.
 
-Where the job is off, the guest may have run there since, as on a node that died and is back: then every byte counts.
+This allowance does not apply if the job is disabled. The guest may then have run on the target, for example on a node
+that failed and has returned, so every byte counts.
 """
 _INTERNAL = "__replicate_"
 
 
 @dataclass(frozen=True, slots=True)
 class Tail:
-    """What one volume on a target has that the source has not.
+    """The data of one volume that exists on the target but not on the source.
 
     Attributes:
-        volume: as the guest's configuration names it.
-        written: bytes written there since its last snapshot.
-        snapshots: those that only the target has, oldest first.
-        stranger: have both sides no snapshot in common? Then a run fails, and takes nothing away.
+        volume: the volume's name in the guest configuration.
+        written: the bytes written on the target since its last snapshot.
+        snapshots: the snapshots that only the target has, oldest first.
+        stranger: the two volumes have no common snapshot. A run then fails and destroys nothing.
     """
 
     volume: str
@@ -47,9 +49,9 @@ class Tail:
 
 @dataclass(frozen=True, slots=True)
 class Pool:
-    """The guests' volumes on one node, and their snapshots in the order in which they were taken, both by dataset.
+    """The guest volumes in a node's ZFS pools, and their snapshots in order of creation, both by dataset.
 
-    *version* is that of the node's ``libpve-storage-perl``; empty where it was not seen.
+    *version* is that of the node's ``libpve-storage-perl``; empty if it is unknown.
     """
 
     datasets: Mapping[str, Dataset]
@@ -58,7 +60,7 @@ class Pool:
 
 
 def pool_of(facts: ClusterFacts, node: str) -> Pool | None:
-    """Return what a node's pools hold; None where they were not read. *facts* hold ZFS."""
+    """Return the contents of a node's ZFS pools, or None if they were not read. *facts* must hold ZFS."""
     pools = _pools(facts)
     if node not in pools:
         pools[node] = _pool(facts, node)
@@ -76,21 +78,21 @@ def _view(facts: ClusterFacts) -> ReplicationView:
 
 
 def _pool(facts: ClusterFacts, node: str) -> Pool | None:
-    seen = next((one.zfs for one in facts.responding_nodes if one.name == node), None)
+    seen = next((member.zfs for member in facts.responding_nodes if member.name == node), None)
     if seen is None or seen.datasets.value is None or seen.snapshots.value is None:
         return None
     snapshots: dict[str, list[VolumeSnapshot]] = {}
-    for one in seen.snapshots.value:
-        snapshots.setdefault(one.dataset, []).append(one)
+    for snapshot in seen.snapshots.value:
+        snapshots.setdefault(snapshot.dataset, []).append(snapshot)
     return Pool(
-        {one.name: one for one in seen.datasets.value},
+        {dataset.name: dataset for dataset in seen.datasets.value},
         {name: tuple(found) for name, found in snapshots.items()},
         seen.version.value or "",
     )
 
 
 def copied_volumes(vmid: int, conf: GuestConf, storages: Mapping[str, Storage]) -> Mapping[str, str]:
-    """Return the volumes of a guest that replication copies, with their datasets, which are called alike everywhere."""
+    """Return the guest's replicated volumes with their datasets, which have the same name on every node."""
     return {
         volume.name: dataset_of(volume.name, storages)
         for volume in replicated_volumes(vmid, conf, storages)
@@ -99,39 +101,39 @@ def copied_volumes(vmid: int, conf: GuestConf, storages: Mapping[str, Storage]) 
 
 
 def tails(facts: ClusterFacts, job: str, *, source: str, target: str) -> tuple[Tail, ...] | None:
-    """Return what a run of *job* from *source* to *target* would take away, volume by volume.
+    """Return, for each volume, what a run of *job* from *source* to *target* would destroy.
 
-    None where the guest's configuration, the storages or a pool were not read: nobody knows. *facts* hold REPLICATION,
-    GUEST_CONFIGS and ZFS.
+    Return None (unknown) if the guest's configuration, storage.cfg or a pool was not read. *facts* must hold
+    REPLICATION, GUEST_CONFIGS and ZFS.
     """
-    ours, theirs = pool_of(facts, source), pool_of(facts, target)
-    if ours is None or theirs is None:
+    source_pool, target_pool = pool_of(facts, source), pool_of(facts, target)
+    if source_pool is None or target_pool is None:
         return None
-    return tails_between(_view(facts), job, (source, ours), (target, theirs))
+    return tails_between(_view(facts), job, (source, source_pool), (target, target_pool))
 
 
 def tails_between(
     view: ReplicationView, job: str, source: tuple[str, Pool], target: tuple[str, Pool]
 ) -> tuple[Tail, ...] | None:
-    """Return the same, of nodes whose pools are known: for whoever looks at many jobs."""
+    """Like :func:`tails`, but with the pools already looked up, for callers that check many jobs."""
     vmid = int(job.partition("-")[0])
     conf = view.configs.get(vmid)
     if conf is None or view.storages is None:
         return None
     usable = {snapshot.name for snapshot in conf.snapshots}
     tried = _last_try(view, job, source[0], target[0])
-    least = 0 if _is_off(view, job) else MOUNTED
-    return tuple(_tails(copied_volumes(vmid, conf, view.storages), source[1], target[1], usable, tried, least))
+    allowance = 0 if _is_off(view, job) else MOUNTED
+    return tuple(_tails(copied_volumes(vmid, conf, view.storages), source[1], target[1], usable, tried, allowance))
 
 
 def _is_off(view: ReplicationView, job: str) -> bool:
     guest, _, number = job.partition("-")
-    at = bisect_left(view.jobs, (int(guest), int(number)), key=lambda one: (one.guest, one.number))
-    return at < len(view.jobs) and view.jobs[at].id == job and view.jobs[at].disabled
+    position = bisect_left(view.jobs, (int(guest), int(number)), key=lambda entry: (entry.guest, entry.number))
+    return position < len(view.jobs) and view.jobs[position].id == job and view.jobs[position].disabled
 
 
 def _last_try(view: ReplicationView, job: str, source: str, target: str) -> str:
-    """Return the snapshot that the job's last run made: where that failed, the target may have received it already."""
+    """Return the snapshot of the job's last attempt. The target may have received it even if the run failed."""
     owner = view.owners.get(source)
     state = owner.states.get((int(job.partition("-")[0]), target)) if owner and owner.states else None
     return f"{_INTERNAL}{job}_{state.last_try}__" if state else ""
@@ -144,14 +146,20 @@ def _tails(
         dataset = theirs.datasets.get(name)
         if dataset is None:
             continue
-        known = {one.guid for one in ours.snapshots.get(name, ())}
-        there = theirs.snapshots.get(name, ())
-        common = [one for one in there if one.guid in known and (one.name in usable or one.name.startswith(_INTERNAL))]
+        known = {snapshot.guid for snapshot in ours.snapshots.get(name, ())}
+        target_snapshots = theirs.snapshots.get(name, ())
+        common = [
+            snapshot
+            for snapshot in target_snapshots
+            if snapshot.guid in known and (snapshot.name in usable or snapshot.name.startswith(_INTERNAL))
+        ]
         newest = common[-1].txg if common else 0
         lacking = tuple(
-            one.name
-            for one in there
-            if one.guid not in known and one.name != tried and (one.txg > newest or not one.name.startswith(_INTERNAL))
+            snapshot.name
+            for snapshot in target_snapshots
+            if snapshot.guid not in known
+            and snapshot.name != tried
+            and (snapshot.txg > newest or not snapshot.name.startswith(_INTERNAL))
         )
         written = dataset.written if dataset.volume or dataset.written > least else 0
         if not common or lacking or written:

@@ -1,7 +1,8 @@
-"""Would the copies serve? Guests without one, volumes left out, volumes in the way, and nodes HA may choose in vain.
+"""Check how well replication covers the guests.
 
-Rests on guests' configurations, storage.cfg and the HA files, where they were read: a guest whose configuration was
-not seen is passed over.
+The findings are about guests without a replica, excluded volumes, volumes that block replication, and nodes that HA may
+choose although they have no replica. They are based on the guest configurations, storage.cfg and the HA files. A guest
+whose configuration was not read is skipped.
 """
 
 from __future__ import annotations
@@ -27,30 +28,30 @@ _OWNER = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]+)-[^/]*$")
 _NETWORK = frozenset(
     {"nfs", "cifs", "cephfs", "rbd", "iscsi", "iscsidirect", "glusterfs", "pbs", "zfs", "drbd", "esxi"}
 )
-"""Types of storage that every node reaches; others do so only where the file says ``shared``."""
+"""Storage types that are always shared. Other types are shared only if storage.cfg sets ``shared``."""
 REPLICABLE = "zfspool"
 _IMPLICIT = "local"
-"""The storage that is there whether storage.cfg names it or not."""
+"""The storage that exists even if storage.cfg does not list it."""
 _PENDING = "the pending changes"
 OFF = frozenset({"0", "no", "off", "false"})
 
 
 def is_shared(storage: Storage) -> bool:
-    """Is what a storage holds the same on every node that has it?"""
+    """Return whether a storage has the same content on every node that uses it."""
     return bool(storage.shared) or storage.type in _NETWORK
 
 
 @dataclass(frozen=True, slots=True)
 class Volume:
-    """One volume of a guest that not every node has.
+    """A guest volume that is not on shared storage.
 
     Attributes:
-        key: where the configuration names it: ``scsi0``, or ``scsi0 of SNAPSHOT``.
-        name: as the configuration writes it: ``local-zfs:vm-100-disk-0``; a path for a device or directory.
-        replicable: is it on ZFS?
-        left_out: does its line say ``replicate=0``?
-        size: how large its line says it is, such as ``32G``; empty where it does not.
-        missing: the storage that its line names and storage.cfg does not.
+        key: the option that refers to it: ``scsi0``, or ``scsi0 of SNAPSHOT``.
+        name: the name in the configuration, such as ``local-zfs:vm-100-disk-0``; a path for a device or directory.
+        replicable: the volume is on ZFS.
+        left_out: the option has ``replicate=0``.
+        size: the size in the option, such as ``32G``; empty if there is none.
+        missing: the volume's storage, if storage.cfg does not define it.
     """
 
     key: str
@@ -62,16 +63,16 @@ class Volume:
 
     @property
     def snapshot(self) -> str:
-        """The snapshot that alone names it; empty where the configuration itself does."""
+        """The snapshot that refers to the volume; empty if the configuration itself does."""
         place = self.key.partition(" of ")[2]
         return "" if place == _PENDING else place
 
 
 def replicated_volumes(vmid: int, conf: GuestConf, storages: Mapping[str, Storage]) -> tuple[Volume, ...]:
-    """Return the volumes that a run of the guest's jobs looks at, each once.
+    """Return the volumes that a replication run considers for the guest, each once.
 
-    Proxmox VE takes along what snapshots, pending changes and unused entries name. A volume is left out only where
-    every line that names it says so; one of a storage that does not exist stops the run.
+    Proxmox VE includes the volumes of snapshots, pending changes and unused entries. A volume is excluded only if every
+    reference to it has ``replicate=0``. A volume on a storage that does not exist makes the run fail.
     """
     found: dict[str, Volume] = {}
     in_force: set[str] = set()
@@ -83,20 +84,22 @@ def replicated_volumes(vmid: int, conf: GuestConf, storages: Mapping[str, Storag
         before = found.setdefault(volume.name, volume)
         if before.left_out and not volume.left_out:
             found[volume.name] = replace(before, left_out=False)
-    # Nobody misses what is left out and not in use.
+    # A volume that is excluded and not in use is irrelevant.
     return tuple(volume for volume in found.values() if volume.name in in_force or not volume.left_out)
 
 
 def is_left_out(vmid: int, conf: GuestConf, volume: Volume, storages: Mapping[str, Storage]) -> bool:
-    """Do the copies lack a volume whose own line leaves it out? Not if a snapshot's line does not."""
-    return any(one.name == volume.name and one.left_out for one in replicated_volumes(vmid, conf, storages))
+    """Return whether a volume with ``replicate=0`` is really excluded. A snapshot without that flag includes it."""
+    return any(
+        candidate.name == volume.name and candidate.left_out for candidate in replicated_volumes(vmid, conf, storages)
+    )
 
 
 def _mentions(conf: GuestConf) -> Iterator[tuple[str, tuple[str, str]]]:
-    """Yield the options that may name a volume, with the section they stand in; of equal ones the first."""
+    """Yield the options that may refer to a volume, with their section. Identical options are yielded once."""
     seen = set(conf.options)
     sections = [("", conf.options)]
-    # Containers have a root file system, and Proxmox VE does not look at what waits for their restart.
+    # Proxmox VE ignores the pending changes of containers, which are recognized by their rootfs.
     if conf.pending and all(key != "rootfs" for key, _ in conf.options):
         sections.append((_PENDING, conf.pending))
     sections += [(snapshot.name, snapshot.options) for snapshot in conf.snapshots]
@@ -108,15 +111,15 @@ def _mentions(conf: GuestConf) -> Iterator[tuple[str, tuple[str, str]]]:
 
 
 def _owner(name: str) -> int | None:
-    """Return the guest whose number a volume bears; None for one that bears none."""
+    """Return the VMID in a volume's name, or None if it has none."""
     match = _OWNER.search(name)
     return int(match[1]) if match else None
 
 
 def local_disks(conf: GuestConf | GuestSnapshot, storages: Mapping[str, Storage]) -> Iterator[Volume]:
-    """Yield the volumes on the guest's own node alone that the options name, now or when a snapshot was taken.
+    """Yield the local volumes of a configuration or snapshot.
 
-    Media and cloud-init images are none. A volume of a storage that storage.cfg does not know is passed over.
+    CD-ROMs, cloud-init images and volumes on a storage that storage.cfg does not define are skipped.
     """
     for key, value in conf.options:
         if is_volume(key) and (volume := volume_of(key, value, storages)) is not None:
@@ -125,35 +128,35 @@ def local_disks(conf: GuestConf | GuestSnapshot, storages: Mapping[str, Storage]
 
 @lru_cache(maxsize=1024)
 def is_volume(key: str) -> bool:
-    """Can an option name a volume: a disk, a medium, or what is not used any more?"""
+    """Return whether an option can refer to a volume: a disk, a CD-ROM or an unused disk."""
     return _VOLUME_KEY.fullmatch(key) is not None
 
 
 def dataset_of(volume: str, storages: Mapping[str, Storage]) -> str:
-    """Return the dataset of a volume on ZFS, called alike on every node. A linked clone names its template first."""
+    """Return a ZFS volume's dataset, which is the same on every node, without the base volume of a linked clone."""
     storage, _, name = volume.partition(":")
     return f"{storages[storage].get('pool') or ''}/{name.rpartition('/')[2]}"
 
 
 def words_of(value: str) -> tuple[str, Mapping[str, str]]:
-    """Return the first word of an option's value, which may be without its name, and those behind it by name."""
+    """Split an option's value into its first item, which may have no key, and the other items by key."""
     first, _, rest = value.partition(",")
     return first, _words(rest)
 
 
 def first_volume(value: str) -> str:
-    """Return the volume, medium or path that the value of a disk's option begins with."""
+    """Return the volume, ISO image or path at the start of a disk option's value."""
     return value.partition(",")[0].removeprefix("volume=").removeprefix("file=")
 
 
 @lru_cache(maxsize=1024)
 def _words(rest: str) -> Mapping[str, str]:
-    """Return the words behind the first one. Thousands of guests have the same few."""
+    """Parse the items after the first one. Cached, because thousands of guests share a few values."""
     return dict([part.partition("=")[::2] for part in rest.split(",")]) if rest else {}
 
 
 def volume_of(key: str, value: str, storages: Mapping[str, Storage]) -> Volume | None:
-    """Return the volume that an option names, where it exists on the guest's own node alone; None for another."""
+    """Return the volume of an option if it exists only on the guest's own node, otherwise None."""
     volume = _replicated(key, value, storages)
     if volume is not None and volume.name.startswith("/"):
         return None if words_of(value)[1].get("shared", "0").lower() not in OFF else volume
@@ -161,7 +164,7 @@ def volume_of(key: str, value: str, storages: Mapping[str, Storage]) -> Volume |
 
 
 def _replicated(key: str, value: str, storages: Mapping[str, Storage]) -> Volume | None:
-    """Return what replication has to copy of an option, or to leave out; None for media and what all nodes have."""
+    """Return the volume that replication must copy or exclude; None for CD-ROMs and shared storage."""
     name, options = first_volume(value), words_of(value)[1]
     if name == "none" or options.get("media") == "cdrom" or ("cloudinit" in name and _CLOUD_INIT.search(name)):
         return None
@@ -178,11 +181,11 @@ def _replicated(key: str, value: str, storages: Mapping[str, Storage]) -> Volume
 def cover_findings(
     view: ReplicationView, ha: HaView | None, held: Mapping[str, frozenset[str]], subject: str
 ) -> Iterator[Finding]:
-    """Yield what keeps copies from serving.
+    """Yield the findings about missing or incomplete replicas.
 
     Args:
-        held: the nodes to which HA holds guests, by their sids.
-        subject: what a finding about several guests names: the cluster.
+        held: the nodes to which HA restricts each resource, by service ID.
+        subject: the subject of a finding about several guests, which is the cluster's name.
     """
     if view.storages is None or view.file is None:
         return
@@ -202,7 +205,7 @@ def cover_findings(
 def volume_findings(
     view: ReplicationView, vmid: int, jobs: Sequence[str], volumes: tuple[Volume, ...]
 ) -> Iterator[Finding]:
-    """Yield the volumes that make every run of a guest's jobs fail, and those that its copies lack."""
+    """Yield findings for the volumes that make every run of the guest's jobs fail, and for excluded volumes."""
     names, node = ", ".join(jobs), view.node_of(vmid)
     blocking = [volume for volume in volumes if not volume.replicable and not volume.left_out]
     if blocking:
@@ -229,17 +232,19 @@ def config_command(view: ReplicationView, vmid: int) -> tuple[str, ...]:
 
 
 def _move_command(view: ReplicationView, vmid: int, volume: Volume) -> tuple[str, ...]:
-    """Return the command that moves a volume to ZFS; nothing where it cannot be moved as it is, or no ZFS is known."""
+    """Return the command that moves a volume to ZFS; empty if it cannot be moved or no ZFS storage is known."""
     pools = (
-        one.id
-        for one in (view.storages or {}).values()
-        if one.type == REPLICABLE and not one.disabled and (not one.nodes or view.node_of(vmid) in one.nodes)
+        storage.id
+        for storage in (view.storages or {}).values()
+        if storage.type == REPLICABLE
+        and not storage.disabled
+        and (not storage.nodes or view.node_of(vmid) in storage.nodes)
     )
     pool, in_use = next(pools, ""), volume.key.isalnum() and not volume.key.startswith("unused")
     if not pool or volume.missing or not in_use:
         return ()
     move = ("pct", "move-volume") if _is_container(view, vmid) else ("qm", "disk", "move")
-    # What stays behind as an unused disk would be in the way as well.
+    # Delete the source, because it would still block replication as an unused disk.
     return *move, str(vmid), volume.key, pool, "--delete", "1"
 
 
@@ -250,37 +255,41 @@ def _is_container(view: ReplicationView, vmid: int) -> bool:
 def _without(
     view: ReplicationView, replicated: frozenset[int], volumes: Mapping[int, tuple[Volume, ...]], subject: str
 ) -> Iterator[Finding]:
-    """Where replication is used at all, name the guests that could be copied and are not."""
-    bare: list[int] = []
+    """Yield a finding for the guests that could be replicated but have no job. Used only if other guests have jobs."""
+    unreplicated: list[int] = []
     for vmid in sorted(volumes):
         template = (view.configs[vmid].get("template") or "0") not in OFF
         copied = any(volume.replicable and not volume.left_out for volume in volumes[vmid])
         if copied and vmid not in replicated and not template and (view.guests is None or vmid in view.guests):
-            bare.append(vmid)
-    if bare:
-        message = f"no replication job for {count(len(bare), 'guest')} on local ZFS"
+            unreplicated.append(vmid)
+    if unreplicated:
+        message = f"no replication job for {count(len(unreplicated), 'guest')} on local ZFS"
         evidence = [
             f"{vmid} {view.names.get(vmid, '')}".rstrip() + (f" on {view.node_of(vmid)}" if view.guests else "")
-            for vmid in bare
+            for vmid in unreplicated
         ]
-        guest, target = next(((vmid, to) for vmid in bare if (to := _target(view, vmid, volumes[vmid]))), (bare[0], ""))
+        guest, target = next(
+            ((vmid, to) for vmid in unreplicated if (to := _target(view, vmid, volumes[vmid]))), (unreplicated[0], "")
+        )
         fix = "" if target else "No other reachable node has this storage. Check the nodes: `pvefleet cluster.nodes`"
-        yield NOT_REPLICATED.finding(subject, message, evidence, fix=fix, affected=bare, guest=guest, node=target)
+        yield NOT_REPLICATED.finding(
+            subject, message, evidence, fix=fix, affected=unreplicated, guest=guest, node=target
+        )
 
 
 def _target(view: ReplicationView, vmid: int, volumes: tuple[Volume, ...]) -> str:
-    """Return a node that could have the copies of a guest: the storages are there, and others are copied to it first.
+    """Return a node that has the storages for the guest's replicas, or an empty string if none is known.
 
-    Empty where none was seen to.
+    Nodes that are already replication targets are preferred.
     """
-    storages = [(view.storages or {})[one.name.partition(":")[0]] for one in volumes if one.replicable]
-    pools = {(one.get("pool") or "").partition("/")[0] for one in storages}
+    storages = [(view.storages or {})[volume.name.partition(":")[0]] for volume in volumes if volume.replicable]
+    pools = {(storage.get("pool") or "").partition("/")[0] for storage in storages}
     nodes = [
         owner.name
         for owner in view.owners.values()
         if owner.name != view.node_of(vmid)
         and pools <= (owner.disks or frozenset())
-        and all(not one.nodes or owner.name in one.nodes for one in storages)
+        and all(not storage.nodes or owner.name in storage.nodes for storage in storages)
     ]
     used = {job.target for job in view.jobs}
     return min(nodes, key=lambda name: (name not in used, name), default="")
@@ -306,6 +315,6 @@ def _ha(
             message = f"HA may move {sid} to a node that has no replica of its disks: {', '.join(empty)}"
             evidence = [f"{sid} is replicated to {', '.join(sorted(copies))}"]
             evidence += [f"HA may start {sid} on {', '.join(sorted(allowed))}"]
-            # One that was read is there to take it.
+            # Prefer a node that has responded, because it can receive the replica now.
             node = next((name for name in empty if name in view.owners), empty[0])
             yield HA_NODE_WITHOUT_COPY.finding(sid, message, evidence, guest=vmid, node=node)

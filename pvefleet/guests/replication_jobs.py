@@ -1,6 +1,6 @@
-"""Replication jobs as procedures see them: what replication.cfg says of one, on a node that has quorum.
+"""Checks and lookups for replication jobs, based on replication.cfg as a quorate node has it.
 
-A copy on a node without quorum may be old, and proves nothing: what rests on it is not met.
+The copy on a node without quorum may be outdated, so a check that has only such a copy is not met.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _NOT_SEEN = "replication.cfg could not be read on any quorate node"
 
 @dataclass(frozen=True, slots=True)
 class JobSettings:
-    """What an operator decides about a job. *rate* is in MB (a million bytes) per second, None for no limit."""
+    """A job's configurable settings. *rate* is in MB (a million bytes) per second, or None for no limit."""
 
     schedule: str
     rate: float | None = None
@@ -31,26 +31,26 @@ class JobSettings:
 
 
 def settings_of(job: ReplicationJob) -> JobSettings:
-    """Return a job's settings as replication.cfg has them."""
+    """Return a job's settings from replication.cfg."""
     return JobSettings(schedule_of(job), job.rate, job.comment, job.disabled)
 
 
 @cached_per_facts
 def view_of_record(facts: ClusterFacts) -> ReplicationView | None:
-    """Return replication as a node with quorum has it, nodes called as in hosts.toml; None where none was read."""
+    """Return a quorate node's view of replication, with hosts.toml node names; None if no such node was read."""
     seen = view(facts)
     speaker = seen.owners.get(seen.speaker)
     return seen if seen.file is not None and speaker is not None and speaker.quorate else None
 
 
 def jobs_of_record(facts: ClusterFacts) -> tuple[ReplicationJob, ...] | None:
-    """Return the jobs alone, by guest and number."""
+    """Return the jobs of :func:`view_of_record`, sorted by guest and job number."""
     view = view_of_record(facts)
     return view.jobs if view else None
 
 
 def known_view(facts: ClusterFacts) -> ReplicationView:
-    """Return the same, or refuse where no node with quorum gave it."""
+    """Return :func:`view_of_record`. Raise Refused if no quorate node was read."""
     view = view_of_record(facts)
     if view is None:
         raise Refused(_NOT_SEEN)
@@ -58,16 +58,16 @@ def known_view(facts: ClusterFacts) -> ReplicationView:
 
 
 def job_called(view: ReplicationView, job: str) -> ReplicationJob:
-    """Return one job; where there is none of that name, a UsageError says which there are."""
+    """Return the job with this ID. If it does not exist, raise a UsageError that lists the existing jobs."""
     found = _job(view, job)
     if found is None:
-        names = ", ".join(one.id for one in view.jobs[:12]) or "none"
+        names = ", ".join(other.id for other in view.jobs[:12]) or "none"
         raise UsageError(f"replication job {job!r} does not exist", hint=f"existing jobs: {names}")
     return found
 
 
 def owner_of(view: ReplicationView, guest: int) -> str:
-    """Return the node that a guest is on, which runs its jobs; an error where there is no such guest, or none seen."""
+    """Return the guest's node, which runs its jobs. Raise an error if the guest is unknown or no list was read."""
     if view.guests is None:
         raise Refused("the guest list could not be read on any node")
     if guest not in view.guests:
@@ -78,25 +78,25 @@ def owner_of(view: ReplicationView, guest: int) -> str:
 def copies_to(view: ReplicationView, job: ReplicationJob) -> str:
     """Return the node that the job's next run writes to.
 
-    Once a guest has been moved to its copy by hand, its node's scheduler turns the job round, a minute later or sooner:
-    until then replication.cfg still names the node that the guest is on, and not the one that will be overwritten.
+    After a guest was moved to its replica by hand, the scheduler reverses the job within a minute. Until then,
+    replication.cfg names the guest's current node as the target, and not the node that will be overwritten.
     """
     return job.source if job.source and job.target == view.node_of(job.guest) else job.target
 
 
 def free_id(taken: Collection[str], guest: int) -> str:
-    """Return the first id for a job of a guest that is not among those in *taken*."""
+    """Return the lowest job ID for a guest that is not in *taken*."""
     return next(name for number in range(len(taken) + 1) if (name := f"{guest}-{number}") not in taken)
 
 
 def through(view: ReplicationView, guest: int) -> str:
-    """Return the node on which ``pvesr`` is run for a guest's jobs: its owner, where that has quorum."""
+    """Return the node on which to run ``pvesr`` for a guest's jobs: the owner if it is quorate."""
     owner = view.node_of(guest)
     return owner if owner in view.owners and view.owners[owner].quorate else view.speaker
 
 
 def disabled(facts: ClusterFacts, *, job: str) -> Verdict:
-    """Does nobody run the job any more? One that has been removed meanwhile is not run either."""
+    """Check that the job no longer runs, because it is disabled or has been removed."""
     view = view_of_record(facts)
     if view is None:
         return unmet(_NOT_SEEN)
@@ -105,7 +105,7 @@ def disabled(facts: ClusterFacts, *, job: str) -> Verdict:
 
 
 def enabled(facts: ClusterFacts, *, job: str) -> Verdict:
-    """Is the job there, and run by its schedule?"""
+    """Check that the job exists and is enabled."""
     view = view_of_record(facts)
     if view is None:
         return unmet(_NOT_SEEN)
@@ -116,7 +116,7 @@ def enabled(facts: ClusterFacts, *, job: str) -> Verdict:
 
 
 def is_set(facts: ClusterFacts, *, job: str, target: str, settings: JobSettings) -> Verdict:
-    """Is the job there, towards that node, with these settings?"""
+    """Check that the job exists with this target and these settings."""
     view = view_of_record(facts)
     if view is None:
         return unmet(_NOT_SEEN)
@@ -130,11 +130,11 @@ def is_set(facts: ClusterFacts, *, job: str, target: str, settings: JobSettings)
 
 
 def absent(facts: ClusterFacts, *, jobs: tuple[str, ...]) -> Verdict:
-    """Are the jobs gone, for good?"""
+    """Check that the jobs have been removed completely."""
     view = view_of_record(facts)
     if view is None:
         return unmet(_NOT_SEEN)
-    found = next((one for one in view.jobs if one.id in jobs), None)
+    found = next((job for job in view.jobs if job.id in jobs), None)
     if found is None:
         return MET
     owner = view.owners.get(view.node_of(found.guest))
@@ -144,16 +144,16 @@ def absent(facts: ClusterFacts, *, jobs: tuple[str, ...]) -> Verdict:
 
 
 def removing(facts: ClusterFacts, *, jobs: tuple[str, ...], how: str) -> Verdict:
-    """Are the jobs marked for removal, ``full`` or ``local``, or gone?"""
+    """Check that each job is removed, or is marked for removal as *how*: ``full`` or ``local``."""
     view = view_of_record(facts)
     if view is None:
         return unmet(_NOT_SEEN)
-    found = next((one for one in view.jobs if one.id in jobs and one.remove_job != how), None)
+    found = next((job for job in view.jobs if job.id in jobs and job.remove_job != how), None)
     return unmet(f"replication job {found.id} is not marked for removal") if found else MET
 
 
 def _job(view: ReplicationView, job: str) -> ReplicationJob | None:
-    return next((one for one in view.jobs if one.id == job), None)
+    return next((candidate for candidate in view.jobs if candidate.id == job), None)
 
 
 def _words(settings: JobSettings) -> str:

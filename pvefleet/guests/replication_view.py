@@ -1,4 +1,4 @@
-"""Replication as one picture: the copy of the jobs that speaks for the cluster, each owner's own state and clock."""
+"""A combined view of replication: the authoritative copy of the jobs, and each owner's job state and clock."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ DEFAULT_SCHEDULE = "*/15"
 
 
 def schedule_of(job: ReplicationJob) -> str:
-    """Return the job's calendar event, the default where it names none."""
+    """Return the job's calendar event, or the default if it has none."""
     return job.schedule or DEFAULT_SCHEDULE
 
 
 @dataclass(frozen=True, slots=True)
 class JobPlace:
-    """A job between two nodes: *owner* has the guest and runs the job, *target* has the copy."""
+    """A job and its nodes: *owner* has the guest and runs the job, and *target* has the replica."""
 
     job: str
     owner: str
@@ -34,27 +34,27 @@ class JobPlace:
 
     @property
     def guest(self) -> int:
-        """The guest's number."""
+        """The guest's VMID."""
         return int(self.job.partition("-")[0])
 
     @property
     def key(self) -> tuple[int, str]:
-        """By which the owner's state of the job is kept: guest and target."""
+        """The key of the job's state on the owner: the VMID and the target."""
         return self.guest, self.target
 
 
 @dataclass(frozen=True, slots=True)
 class Owner:
-    """A node that runs jobs, with what its own files say; what was not read is None.
+    """A node that runs jobs, with its local replication state. None means that a value was not read.
 
     Attributes:
-        clock: its own time, in seconds since the epoch.
-        zone: the zone of its scheduler.
-        states, running: how its jobs went, and the runs in progress, by guest and target.
-        logs: the end of the log of each job's last run there.
-        members: the nodes it counts as members.
-        held: replication's snapshots in its pools, by dataset.
-        disks: the names of its pools, and of the guests' disks in them.
+        clock: the node's Unix time.
+        zone: the time zone of its scheduler.
+        states, running: the state of its jobs, and the runs in progress, by guest and target.
+        logs: the last lines of each job's latest log.
+        members: the nodes in its corosync membership.
+        held: the replication snapshots in its pools, by dataset.
+        disks: the names of its pools and of the guest disks in them.
     """
 
     name: str
@@ -71,19 +71,19 @@ class Owner:
 
 @dataclass(frozen=True, slots=True)
 class ReplicationView:
-    """Replication as the speaking node's copy of the jobs has it; every node by its name in hosts.toml.
+    """Replication according to one node's copy of replication.cfg. All node names are those of hosts.toml.
 
     Attributes:
-        speaker: the node whose copy it is; empty where none was read.
-        clock: the speaker's own time.
-        file: that copy; None where none was read.
-        jobs: its jobs, by guest and number.
-        guests: number to owner and type; None where no guest list was read.
-        names, configs: of the guests whose configuration was read, by number.
-        storages: None where storage.cfg was not read.
+        speaker: the node whose copy is used; empty if no copy was read.
+        clock: that node's Unix time.
+        file: that copy; None if no copy was read.
+        jobs: its jobs, sorted by guest and job number.
+        guests: the owner and type of each VMID; None if no guest list was read.
+        names, configs: by VMID, for the guests whose configuration was read.
+        storages: None if storage.cfg was not read.
         owners: the nodes that were read, by name.
-        nodes: every node of the cluster that is known; None where no nodelist was read.
-        listed: the nodes of hosts.toml; every node for a node that looks at itself alone, and has no hosts.toml.
+        nodes: all known cluster nodes; None if no nodelist was read.
+        listed: the nodes in hosts.toml; all nodes if pvefleet runs locally on a node without hosts.toml.
     """
 
     speaker: str
@@ -99,22 +99,22 @@ class ReplicationView:
     listed: frozenset[str]
 
     def node_of(self, guest: int) -> str:
-        """Return the node that a guest is on; empty where nobody said so."""
+        """Return the guest's node, or an empty string if it is unknown."""
         return (self.guests or {}).get(guest, ("", ""))[0]
 
 
 def replication_view(facts: ClusterFacts, members: Membership) -> ReplicationView:
-    """Return replication as one picture; without jobs where no copy of replication.cfg was read."""
+    """Return the view of replication. It has no jobs if no copy of replication.cfg was read."""
     aliases = {node.pve_name: node.name for node in facts.nodes}
     ordered = _speakers(facts, members)
-    speaking = next((node for node in ordered if node.replication and node.replication.jobs.value), None)
-    file = speaking.replication.jobs.value if speaking and speaking.replication else None
+    authority = next((node for node in ordered if node.replication and node.replication.jobs.value), None)
+    file = authority.replication.jobs.value if authority and authority.replication else None
     jobs = tuple(_renamed(job, aliases) for job in file.jobs) if file else ()
     configs = _configs(ordered)
     peers = frozenset(peer.name for peer in members.peers)
     return ReplicationView(
-        speaker=speaking.name if speaking else "",
-        clock=speaking.replication.clock if speaking and speaking.replication else 0.0,
+        speaker=authority.name if authority else "",
+        clock=authority.replication.clock if authority and authority.replication else 0.0,
         file=file,
         jobs=tuple(sorted(jobs, key=lambda job: (job.guest, job.number))),
         guests=_guests(ordered, aliases),
@@ -130,7 +130,7 @@ def replication_view(facts: ClusterFacts, members: Membership) -> ReplicationVie
 
 
 def _speakers(facts: ClusterFacts, members: Membership) -> tuple[NodeFacts, ...]:
-    """Return the nodes that were read in the order in which they speak for the cluster: the quorate partition first."""
+    """Return the responding nodes in order of authority, with the quorate partition first."""
     rank = {name: number for number, part in enumerate(members.partitions) for name in part.viewers}
     return tuple(sorted(facts.responding_nodes, key=lambda node: rank.get(node.name, len(rank))))
 
@@ -149,7 +149,7 @@ def _guests(ordered: tuple[NodeFacts, ...], aliases: Mapping[str, str]) -> Mappi
 
 
 def _configs(ordered: tuple[NodeFacts, ...]) -> Mapping[int, GuestConf]:
-    """Return the configurations by the first speaker that read them; an owner that read its own alone adds to them."""
+    """Return the configurations from the first node that read all, preceded by nodes that read only their own."""
     found: dict[int, GuestConf] = {}
     for node in ordered:
         files = node.guests.files.value if node.guests else None
@@ -198,13 +198,13 @@ def _owner(node: NodeFacts, members: Membership, aliases: Mapping[str, str]) -> 
 
 
 def has_no_zfs(seen: Seen[Any]) -> bool:
-    """Does a node say that it has no ZFS, and so no disk there? Without the program nobody has looked."""
+    """Return whether a node reports that it has no ZFS, and thus no ZFS disks. A missing program proves nothing."""
     problem = seen.problem
     return problem is not None and problem.kind is ProblemKind.ABSENT and "not found" not in problem.message
 
 
 def _by_dataset(held: tuple[HeldSnapshot, ...]) -> Mapping[str, frozenset[str]]:
     found: defaultdict[str, list[str]] = defaultdict(list)
-    for one in held:
-        found[one.dataset].append(one.name)
+    for snapshot in held:
+        found[snapshot.dataset].append(snapshot.name)
     return {dataset: frozenset(names) for dataset, names in found.items()}

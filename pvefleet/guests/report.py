@@ -1,4 +1,4 @@
-"""The report of ``guest.list``: what table and JSON render."""
+"""The report of ``guest.list``."""
 
 from __future__ import annotations
 
@@ -12,25 +12,25 @@ from pvefleet.cluster.status import GuestState
 
 @dataclass(frozen=True, slots=True)
 class ListedGuest:
-    """One guest. Whatever its configuration says is null where no copy of that was read.
+    """One guest. The values from its configuration are null if no copy of the configuration was read.
 
     Attributes:
-        vmid: its number.
+        vmid: the guest's ID.
         type: ``qemu`` or ``lxc``.
-        name: its name; empty where it has none, null where nobody could say.
-        node: the node that owns its configuration.
-        state: what it is doing, by that node.
-        detail: the native word for its state.
-        config_from: the node whose copy of the configuration this is; empty where none was read.
-        memory_mib: its memory in MiB.
-        cores: its processor cores; null also for a container without a limit.
-        tags: its tags, in the order of the configuration.
-        pool: its pool; empty where it is in none.
-        lock: its lock, such as ``backup``; empty without one.
-        template: is it a template?
-        ha_managed: is it under HA?
-        snapshots: how many snapshots it has.
-        outside: how its node stands to the cluster, where that is outside it; else null.
+        name: the guest's name; empty if it has none, null if it is unknown.
+        node: the node that owns the configuration.
+        state: the run state, as reported by that node.
+        detail: the native name of the run state.
+        config_from: the node from which the configuration was read; empty if it was not read.
+        memory_mib: the memory in MiB.
+        cores: the number of CPU cores; also null for a container without a limit.
+        tags: the tags, in the order of the configuration.
+        pool: the resource pool; empty if the guest is in none.
+        lock: the lock, such as ``backup``; empty if the guest is unlocked.
+        template: whether the guest is a template.
+        ha_managed: whether the guest is an HA resource.
+        snapshots: the number of snapshots.
+        outside: the node's relation to the cluster if the node is outside it; otherwise null.
     """
 
     vmid: int
@@ -53,14 +53,14 @@ class ListedGuest:
 
 @dataclass(frozen=True, slots=True)
 class GuestListReport(ClusterReport):
-    """The whole of ``guest.list``.
+    """The report of ``guest.list``.
 
     Attributes:
-        selector: what was asked for.
-        guests_total: how many guests the cluster has, as far as is known.
-        guests: the selected ones, by number.
-        outside: guests of machines outside the cluster that the selector fits, machine by machine. Their numbers are
-            their own.
+        selector: the guest selector that was passed.
+        guests_total: the number of known guests in the cluster.
+        guests: the selected guests, sorted by VMID.
+        outside: the matching guests of nodes outside the cluster, grouped by node. Their VMIDs are independent of the
+            cluster's.
     """
 
     about = "guests"
@@ -72,5 +72,5 @@ class GuestListReport(ClusterReport):
 
     @property
     def names(self) -> Iterator[str]:
-        """What ``-o name`` prints."""
-        return (str(one.vmid) for one in self.guests)
+        """The VMIDs that ``-o name`` prints."""
+        return (str(guest.vmid) for guest in self.guests)

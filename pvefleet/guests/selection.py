@@ -16,13 +16,14 @@ from pvefleet.guests.selector import parse
 
 @dataclass(frozen=True, slots=True)
 class Meant:
-    """The guests that a command line means, parted by what can be done to them.
+    """The guests that a selector matches, grouped by whether a change applies to them.
 
     Attributes:
-        templates: they are left out.
-        unclear: guests of which it is not known whether they run, where only running ones are wanted.
-        astray: guests of the cluster whose node is outside it, which are left out.
-        outside: guests of machines outside the cluster that the selector would fit, and does not mean.
+        guests: the guests to change.
+        templates: templates, which are skipped.
+        unclear: guests whose run state is unknown, if only running guests were requested.
+        astray: guests of the cluster whose node is outside the cluster. They are skipped.
+        outside: guests of nodes outside the cluster that match the selector but are not selected.
     """
 
     guests: tuple[Guest, ...]
@@ -33,7 +34,7 @@ class Meant:
 
 
 def meant(facts: ClusterFacts, selector: str, on: Sequence[str], *, only_running: bool = False) -> Meant:
-    """Return the guests that *selector* means on the nodes *on*, or anywhere where these are none."""
+    """Return the guests that *selector* selects on the nodes *on*, or on all nodes if *on* is empty."""
     chosen = choose(facts, parse(selector), on)
     astray = tuple(guest for guest in chosen.guests if guest.outside and guest.node not in on)
     guests = [guest for guest in chosen.guests if guest not in astray] if astray else chosen.guests
@@ -45,7 +46,7 @@ def meant(facts: ClusterFacts, selector: str, on: Sequence[str], *, only_running
 
 
 def only(facts: ClusterFacts, selector: str) -> Guest:
-    """Return the one guest that *selector* means."""
+    """Return the guest that *selector* selects. Raise a UsageError unless it selects exactly one."""
     guests = choose(facts, parse(selector)).guests
     if len(guests) != 1:
         raise UsageError(f"{selector!r} selects {count(len(guests), 'guest')}, but this command needs exactly one")

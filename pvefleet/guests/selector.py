@@ -1,12 +1,11 @@
-"""Selectors of guests: ``--guests 100,200-220,web*,@tag-prod,-@node-pve03``. docs/guests.md has the grammar in prose.
+"""Guest selectors: ``--guests 100,200-220,web*,@tag-prod,-@node-pve03``. docs/guests.md describes the grammar.
 
-A selector is terms with commas between them. It means the guests that any including term matches, less those that any
-excluding term (with a leading ``-``) matches, in whatever order. A term that matches nothing is an error: it is more
-often a slip of the pen than meant, and an exclusion that slipped would let a command loose on the guest it was to
-spare.
+A selector is a comma-separated list of terms. It selects the guests that match an including term and no excluding term
+(with a leading ``-``), regardless of their order. A term that matches nothing is an error: it is usually a typo, and a
+mistyped exclusion would apply a command to the guest that it was meant to protect.
 
-What is not known is never guessed. A guest whose state, tags or pool were not seen is matched by no including term
-about them, and is taken out by every excluding one; it is named in ``Selection.unsure``.
+Unknown data is never guessed. If a guest's state, tags or pool were not read, an including term for that property does
+not match the guest, and an excluding term does. The guest is listed in ``Selection.unsure``.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ HINT = (
 
 
 class TermKind(StrEnum):
-    """What a term goes by."""
+    """The property by which a term selects guests."""
 
     ALL = "all"
     RANGE = "range"
@@ -51,12 +50,12 @@ class TermKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Term:
-    """One term.
+    """One term of a selector.
 
     Attributes:
-        text: as it was written, for messages.
-        value: the name, pattern, node, tag or pool; empty for the others.
-        first, last: the numbers of a range; equal for a single guest.
+        text: the term as it was typed, for messages.
+        value: the name, pattern, node, tag or pool; empty for other kinds.
+        first, last: the bounds of a VMID range; equal for a single guest.
     """
 
     text: str
@@ -69,24 +68,24 @@ class Term:
 
 @dataclass(frozen=True, slots=True)
 class Selector:
-    """A selector that is well formed: as it was written, and its terms."""
+    """A valid selector: its original text and its terms."""
 
     text: str
     terms: tuple[Term, ...]
 
     def asks_for(self, *kinds: TermKind) -> bool:
-        """Does any term go by one of these?"""
+        """Return whether any term is of one of these kinds."""
         return any(term.kind in kinds for term in self.terms)
 
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """What a selector looks at in a guest; None is "not seen".
+    """The properties of a guest that a selector can test. None means unknown.
 
     Attributes:
-        name, pool: empty where it has none.
-        node: the node that owns it, by its name in hosts.toml.
-        running: does it run? A guest that is neither running nor stopped is *not seen* too.
+        name, pool: empty if the guest has none.
+        node: the owner's name in hosts.toml.
+        running: also None if the guest is neither running nor stopped.
     """
 
     vmid: int
@@ -99,11 +98,11 @@ class Candidate:
 
 @dataclass(frozen=True, slots=True)
 class Universe:
-    """The guests there are, and the names that terms may use.
+    """The existing guests, and the node and pool names that terms may use.
 
     Attributes:
-        nodes: every name a node may be called by, with its name in hosts.toml.
-        pools: every pool; None where no node could say.
+        nodes: each accepted name of a node, paired with its name in hosts.toml.
+        pools: all resource pools; None if they could not be read on any node.
     """
 
     guests: Sequence[Candidate]
@@ -113,11 +112,11 @@ class Universe:
 
 @dataclass(frozen=True, slots=True)
 class Selection:
-    """What a selector means.
+    """The result of a selector.
 
     Attributes:
-        vmids: the guests, by number.
-        unsure: guests that are left out for lack of knowledge, each with the term that might have matched it.
+        vmids: the selected guests, sorted.
+        unsure: guests that were skipped because of unknown data, each with the term that might have matched.
     """
 
     vmids: tuple[int, ...]
@@ -125,11 +124,11 @@ class Selection:
 
 
 class SelectorError(UsageError):
-    """A selector that is not well formed, or a term of it that matches nothing."""
+    """A selector is invalid, or one of its terms matches nothing."""
 
 
 def parse(text: str) -> Selector:
-    """Return the selector that *text* writes down. One of exclusions alone is an error."""
+    """Parse a selector. A selector that has only exclusions is an error."""
     if not text.strip():
         raise SelectorError("the guest selector is empty", hint=HINT)
     terms = tuple(_term(piece.strip(), text) for piece in text.split(","))
@@ -140,7 +139,7 @@ def parse(text: str) -> Selector:
 
 
 def select(selector: Selector, universe: Universe) -> Selection:
-    """Return the guests that *selector* means. Several are answered by one :class:`Lookup`."""
+    """Return the guests that *selector* selects. For several selectors, reuse one :class:`Lookup` instead."""
     return Lookup(universe).select(selector)
 
 
@@ -188,23 +187,23 @@ def _number(digits: str, piece: str) -> int:
 
 
 _Found = tuple[Set[int], Set[int]]
-"""The guests that match, and those of which nobody knows."""
+"""The guests that match, and the guests for which that is unknown."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Index:
-    """Guests by one of their qualities; *unknown* are those of which it was not seen."""
+    """The guests by the value of one property. *unknown* holds the guests for which it was not read."""
 
     by_value: dict[object, set[int]]
     unknown: set[int]
 
     def of(self, value: object) -> _Found:
-        """Return those that have it, and those that may."""
+        """Return the guests that have *value*, and the guests that may have it."""
         return self.by_value.get(value, set()), self.unknown
 
 
 class Lookup:
-    """Answers selectors with indexes: but for patterns of names, each costs no more than what it selects."""
+    """Evaluates selectors with indexes. Except for name patterns, the cost is proportional to the result."""
 
     def __init__(self, universe: Universe) -> None:
         self._universe = universe
@@ -219,7 +218,7 @@ class Lookup:
         self._indexes: dict[TermKind, _Index] = {}
 
     def select(self, selector: Selector) -> Selection:
-        """Return the guests that *selector* means. An error where its exclusions leave none."""
+        """Return the guests that *selector* selects. Raise an error if its exclusions leave no guest."""
         chosen: set[int] = set()
         excluded: set[int] = set()
         doubtful: list[tuple[int, str]] = []
@@ -233,11 +232,11 @@ class Lookup:
         left = chosen - excluded
         if chosen and not left:
             raise SelectorError(f"guest selector {selector.text!r} excludes every guest that it selects")
-        # An unknown that another term selects for sure, and none excludes, is selected: there is no doubt left.
+        # A guest that another term definitely selects, and no term excludes, is no longer in doubt.
         return Selection(tuple(sorted(left)), tuple(pair for pair in doubtful if pair[0] not in left))
 
     def match(self, term: Term) -> _Found:
-        """Return the guests that match, and those of which nobody knows. Most terms have to match some."""
+        """Return the guests that match and those that may match. For most terms, no match is an error."""
         sure, unknown = getattr(self, f"_{term.kind.value}")(term)
         may_be_none = term.kind is TermKind.ALL or (
             term.excludes and term.kind in (TermKind.RUNNING, TermKind.STOPPED, TermKind.NODE, TermKind.POOL)
@@ -247,7 +246,7 @@ class Lookup:
         return sure, unknown
 
     def _index(self, kind: TermKind, values: Callable[[Candidate], Iterable[object] | None]) -> _Index:
-        """Return the guests by what *values* says of each; None is "not seen"."""
+        """Return the index of the guests by the result of *values*, for which None means unknown."""
         if kind not in self._indexes:
             index = self._indexes[kind] = _Index({}, set())
             for guest in self._guests:
@@ -281,7 +280,7 @@ class Lookup:
         return set(found), self._nameless
 
     def _pattern(self, term: Term) -> _Found:
-        # Its expressions do not backtrack: a long pattern costs no more than a short one.
+        # The regular expressions of fnmatch do not backtrack, so a long pattern is not expensive.
         pattern = re.compile(fnmatch.translate(term.value))
         found = {vmid for name, vmids in self._by_name.items() if pattern.match(name) for vmid in vmids}
         return found, self._nameless
@@ -314,9 +313,9 @@ class Lookup:
         return self._index(TermKind.POOL, lambda guest: None if guest.pool is None else (guest.pool,)).of(term.value)
 
     def _similar(self, term: Term) -> str:
-        for word in (f"@{term.value}", f"@{term.value}-"):
-            if word in _WORDS or word in _GROUPS:
-                return f"did you mean {word}{'X' if word.endswith('-') else ''}?"
+        for group in (f"@{term.value}", f"@{term.value}-"):
+            if group in _WORDS or group in _GROUPS:
+                return f"did you mean {group}{'X' if group.endswith('-') else ''}?"
         if term.value in self._nodes:
             return f"did you mean @node-{term.value}?"
         return _guess(term, self._by_name) or self._doubt(self._nameless)
@@ -324,20 +323,20 @@ class Lookup:
     def _doubt(self, unknown: Set[int]) -> str:
         if not unknown:
             return ""
-        some = ", ".join(map(str, sorted(unknown)[:8])) + (", …" if len(unknown) > 8 else "")
-        return f"{count(len(unknown), 'guest')} could not be checked against the selector: {some}"
+        shown = ", ".join(map(str, sorted(unknown)[:8])) + (", …" if len(unknown) > 8 else "")
+        return f"{count(len(unknown), 'guest')} could not be checked against the selector: {shown}"
 
 
 _MOST_GUESSED = 2000
-"""So many names at most are compared for a guess: that is quadratic in their lengths."""
+"""The maximum number of names that are compared for a suggestion. Each comparison is quadratic in their length."""
 
 
 def _guess(term: Term, known: Iterable[str]) -> str:
-    some = sorted(known)[:_MOST_GUESSED]
-    near = get_close_matches(term.value, some, 3)
+    names = sorted(known)[:_MOST_GUESSED]
+    near = get_close_matches(term.value, names, 3)
     if near:
-        return _did_you_mean([f"{term.text.removesuffix(term.value)}{one}" for one in near])
-    return f"available: {', '.join(some[:12])}{', …' if len(some) > 12 else ''}" if some else ""
+        return _did_you_mean([f"{term.text.removesuffix(term.value)}{name}" for name in near])
+    return f"available: {', '.join(names[:12])}{', …' if len(names) > 12 else ''}" if names else ""
 
 
 def _did_you_mean(near: Sequence[str]) -> str:

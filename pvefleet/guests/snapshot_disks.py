@@ -1,4 +1,4 @@
-"""Snapshots as the disks have them. Only ZFS is looked at: of other storages the configuration alone tells."""
+"""Snapshots as they exist on the disks. Only ZFS is read; for other storages, only the configuration is known."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from pvefleet.guests.replication_view import JobPlace, ReplicationView, replicat
 
 REPLICATION = "__replicate_"
 OWN = frozenset({"__base__", "__migration__", "vzdump"})
-"""Names that Proxmox VE needs itself; a migration and a backup remove theirs."""
+"""Snapshot names that Proxmox VE uses itself. A migration and a backup remove their own snapshots."""
 
 
 @cached_per_facts
@@ -29,26 +29,26 @@ def pools(facts: ClusterFacts) -> Mapping[str, Pool]:
 
 @cached_per_facts
 def _names(facts: ClusterFacts) -> Mapping[str, Mapping[str, frozenset[str]]]:
-    """Return the names of the snapshots of each dataset, by node: there may be a hundred on each of a thousand."""
+    """Return each dataset's snapshot names by node. Cached, as a thousand datasets may have a hundred each."""
     return {
-        node: {dataset: frozenset(one.name for one in taken) for dataset, taken in pool.snapshots.items()}
+        node: {dataset: frozenset(snapshot.name for snapshot in taken) for dataset, taken in pool.snapshots.items()}
         for node, pool in pools(facts).items()
     }
 
 
 @cached_per_facts
 def view(facts: ClusterFacts) -> ReplicationView:
-    """Return replication as one picture."""
+    """Return the cached view of replication."""
     return replication_view(facts, membership(facts))
 
 
 def datasets(conf: GuestConf | GuestSnapshot, storages: Mapping[str, Storage]) -> tuple[str, ...]:
-    """Return the ZFS datasets that are a guest's disks, now or when a snapshot was taken."""
+    """Return the ZFS datasets of the disks in a configuration or snapshot."""
     return tuple(dataset_of(volume.name, storages) for volume in local_disks(conf, storages) if volume.replicable)
 
 
 def lacking(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> tuple[str, ...]:
-    """Return the datasets of a guest that are there and lack this snapshot. *facts* hold ZFS and REPLICATION."""
+    """Return the guest's existing datasets that lack *snapshot*. *facts* must hold ZFS and REPLICATION."""
     pool, storages = pools(facts).get(guest.node), view(facts).storages
     if pool is None or storages is None:
         return ()
@@ -61,29 +61,31 @@ def lacking(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> tuple
 
 
 def on_all_disks(facts: ClusterFacts, guest: Guest, snapshots: Iterable[GuestSnapshot]) -> frozenset[str]:
-    """Return names of snapshots that every disk has which any of *snapshots* names: those lack none.
+    """Return the snapshot names that exist on every disk that any of *snapshots* refers to.
 
-    A guest's snapshots mostly name the same few disks. So this costs little more than to look at one of them.
+    These snapshots are complete. A guest's snapshots mostly refer to the same few disks, so this costs little more than
+    checking one snapshot.
     """
     pool, storages = pools(facts).get(guest.node), view(facts).storages
     if pool is None or storages is None:
         return frozenset()
-    options = frozenset[tuple[str, str]]().union(*(one.options for one in snapshots))
+    options = frozenset[tuple[str, str]]().union(*(snapshot.options for snapshot in snapshots))
     disks = datasets(GuestConf("", tuple(options), (), ()), storages)
     found = [_names(facts)[guest.node].get(name, frozenset[str]()) for name in disks if name in pool.datasets]
     return frozenset.intersection(*found) if found else frozenset()
 
 
 def jobs_of(facts: ClusterFacts, guest: Guest) -> tuple[JobPlace, ...]:
-    """Return a guest's replication jobs, but for those that are being removed."""
+    """Return a guest's replication jobs, except for jobs that are being removed."""
     jobs = (job for job in view(facts).jobs if job.guest == guest.vmid and not job.remove_job)
     return tuple(JobPlace(job.id, guest.node, job.target) for job in jobs)
 
 
 def runs_first(facts: ClusterFacts, guest: Guest) -> tuple[JobPlace, ...]:
-    """Return the replication jobs of a guest that have to run before Proxmox VE deletes any snapshot of it.
+    """Return the guest's replication jobs that must run before Proxmox VE deletes any of its snapshots.
 
-    That is so after a rollback: the job's own snapshot is gone, and the next run needs one that both sides have.
+    This is needed after a rollback: the job's own snapshot is gone, and the next run needs a snapshot that both nodes
+    have.
     """
     if guest.node not in pools(facts):
         return ()
@@ -91,12 +93,15 @@ def runs_first(facts: ClusterFacts, guest: Guest) -> tuple[JobPlace, ...]:
 
 
 def job_has_snapshot(facts: ClusterFacts, *, place: JobPlace) -> Verdict:
-    """Does a job have its own snapshot on every disk that it copies? Without, Proxmox VE has it run before all else."""
+    """Check that every replicated disk has a snapshot of the job. Otherwise Proxmox VE runs the job first."""
     return _on_every_disk(facts, place, f"{REPLICATION}{place.job}_")
 
 
 def job_has_copied(facts: ClusterFacts, *, place: JobPlace) -> Verdict:
-    """Does a job have the snapshot of its last good run on every disk? A run makes its own first, and then copies."""
+    """Check that every disk has the snapshot of the job's last successful run.
+
+    Any snapshot of the job would not prove this, because a run creates its snapshot before it copies the data.
+    """
     owner = view(facts).owners.get(place.owner)
     state = owner.states.get(place.key) if owner and owner.states else None
     if state is None or not state.last_sync:
@@ -105,12 +110,12 @@ def job_has_copied(facts: ClusterFacts, *, place: JobPlace) -> Verdict:
 
 
 def _on_every_disk(facts: ClusterFacts, place: JobPlace, prefix: str) -> Verdict:
-    """Does every disk that a job copies have a snapshot whose name begins so?"""
+    """Check that every disk that the job replicates has a snapshot whose name starts with *prefix*."""
     pool, seen = pools(facts).get(place.owner), view(facts)
     conf = seen.configs.get(place.guest)
     if pool is None or seen.storages is None or conf is None:
         return unmet(f"the disks of guest {place.guest} on {place.owner} could not be read")
     for name in copied_volumes(place.guest, conf, seen.storages).values():
-        if not any(one.name.startswith(prefix) for one in pool.snapshots.get(name, ())):
+        if not any(snapshot.name.startswith(prefix) for snapshot in pool.snapshots.get(name, ())):
             return unmet(f"job {place.job} has not replicated {name} yet")
     return MET

@@ -16,24 +16,24 @@ from pvefleet.guests.replica_tail import Pool, pool_of
 
 _LEAST_RESERVE = 2**30
 _RESERVE = 0.05
-"""So much of its memory, and of its pool, a node keeps for itself."""
+"""The fraction of its memory and of each pool that a node keeps in reserve."""
 _GROWTH = 0.05
-"""So much of a disk's size its guest may write before anybody has looked after the pool."""
+"""The fraction of a disk's size that its guest may write before an operator can attend to the pool."""
 _GIB = 2**30
 
 
 @dataclass(slots=True)
 class TargetNode:
-    """A node that could take guests. None stands for what was not read.
+    """A node that could receive guests. None means that a value was not read.
 
     Attributes:
-        mapped: the mappings that have a device there, by kind and name, and whether it goes along with a machine that
-            runs.
+        mapped: the resource mappings that have a device on the node, by kind and name, and whether each supports live
+            migration.
         host_paths: for each source of a raw ``lxc.mount.entry`` in the cluster, whether it exists on the node.
-        memory: what is left for guests, in bytes.
-        space: what is left in each of its pools, in bytes.
-        left: the guests whose replication to it is off: what it has of them may be newer than any copy.
-        asked: may guests go there? Of another one it is only said what it has.
+        memory: the memory that remains for guests, in bytes.
+        space: the space that remains in each pool, in bytes.
+        left: the guests whose replication to the node is disabled. Its volumes of them may be newer than any replica.
+        asked: guests may be placed on the node. Otherwise only its replicas are reported.
         replicas: the guests that have a replication job to the node.
         fits: the answers that :func:`pvefleet.guests.node_fit.can_start` has given for the node.
     """
@@ -55,7 +55,7 @@ class TargetNode:
     fits: dict[tuple[object, ...], Fit] = field(init=False, default_factory=dict)
 
     def __post_init__(self) -> None:
-        """Keep a reserve."""
+        """Subtract the reserves from the free memory and pool space."""
         if self.machinery is not None:
             self.memory = self.machinery.free - max(_LEAST_RESERVE, _RESERVE * self.machinery.memory)
         for name, top in (self.pool.datasets if self.pool else {}).items():
@@ -63,22 +63,22 @@ class TargetNode:
                 self.space[name] = top.available - _RESERVE * (top.used + top.available)
 
     def crowded(self, guest: Needs, *, start: bool, source: Pool | None = None) -> str:
-        """Return why there is no room for the guest; empty where there is, and where the capacity was not read.
+        """Return why the node lacks capacity for the guest; empty if it has enough or the capacity was not read.
 
-        Disks that are not here yet are sent whole from the pool *source*; None: none are.
+        With *source*, disks that have no replica on the node are copied in full from that pool.
         """
         if start and self.machinery is not None and guest.memory > self.memory:
             free, needed = max(0.0, self.memory) / _GIB, guest.memory / _GIB
             return f"the guest needs {needed:.1f} GiB of memory, but only {free:.1f} GiB is available"
         for pool, bytes_ in self._taken(guest, source).items():
-            left = self.space.get(pool, 0.0)
-            if self.pool is not None and bytes_ > left:
-                free, needed = max(0.0, left) / _GIB, bytes_ / _GIB
+            remaining = self.space.get(pool, 0.0)
+            if self.pool is not None and bytes_ > remaining:
+                free, needed = max(0.0, remaining) / _GIB, bytes_ / _GIB
                 return f"the guest needs {needed:.1f} GiB in ZFS pool {pool}, but only {free:.1f} GiB is available"
         return ""
 
     def take(self, guest: Needs, *, start: bool, source: Pool | None = None) -> None:
-        """Count the guest in; takes what :meth:`crowded` does."""
+        """Subtract the guest's memory and space from the capacity. The arguments are as for :meth:`crowded`."""
         self.guests += 1
         if start:
             self.memory -= guest.memory
@@ -86,20 +86,20 @@ class TargetNode:
             self.space[pool] = self.space.get(pool, 0.0) - bytes_
 
     def _taken(self, guest: Needs, source: Pool | None) -> dict[str, float]:
-        """Return the room that the guest takes, by pool: its copy grows, and a disk without one comes whole."""
+        """Return the space that the guest needs in each pool: growth, plus the full size of disks without a replica."""
         taken: dict[str, float] = {}
         for disk in guest.disks:
-            found, whole = self.pool.datasets.get(disk.dataset) if self.pool else None, 0
+            found, copied_bytes = self.pool.datasets.get(disk.dataset) if self.pool else None, 0
             if found is None and source is not None and (found := source.datasets.get(disk.dataset)) is not None:
-                whole = found.used
+                copied_bytes = found.used
             if found is not None:
                 pool = disk.dataset.partition("/")[0]
-                taken[pool] = taken.get(pool, 0.0) + whole + _GROWTH * (found.volsize or found.referenced)
+                taken[pool] = taken.get(pool, 0.0) + copied_bytes + _GROWTH * (found.volsize or found.referenced)
         return taken
 
 
 def target_node(facts: ClusterFacts, name: str) -> TargetNode:
-    """Return the node *name* with all the capacity that it has now. The caller may count guests in."""
+    """Return the node *name* with its current capacity, as a copy on which the caller may place guests."""
     known = _known(facts)
     if name not in known:
         known[name] = _read(facts, name)

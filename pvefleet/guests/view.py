@@ -39,7 +39,7 @@ _DETAILS = (Column("CONFIG FROM"),)
 
 
 def print_guest_list(report: GuestListReport, console: Console) -> None:
-    """Print one line per guest, then what is wrong."""
+    """Print one line per guest, then the findings."""
     if report.guests:
         _print_guests(report.guests, console)
     console.print(Text(_summary(report), "title"))

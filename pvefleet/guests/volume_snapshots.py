@@ -27,7 +27,7 @@ _BESIDE = (
     re.compile(rf"(?P<disk>{_DISK})@(?P<name>[^/]+)"),
 )
 MEMORY = re.compile(r"vm-([0-9]+)-state-([^/@]+)")
-"""The name of a volume that holds a machine's memory: the guest's number, and the snapshot's name."""
+"""The name of a volume that holds a VM's RAM state. The groups are the VMID and the snapshot name."""
 _OWNER = re.compile(r"[a-z]+-([0-9]+)-")
 
 
@@ -36,8 +36,8 @@ class DiskSnapshot:
     """One snapshot of one disk.
 
     Attributes:
-        place: what the storage calls it, or the file that it is in.
-        inside: does the disk's own file keep it?
+        place: the snapshot's name on the storage, or the file that contains it.
+        inside: the snapshot is stored in the disk's own file.
     """
 
     name: str
@@ -46,18 +46,18 @@ class DiskSnapshot:
 
 
 def disk_of(volume: str) -> str:
-    """Return the name by which a volume is known here, ``vm-100-disk-0``, whatever folder and format it has."""
+    """Return a volume's name without its directory and format: ``vm-100-disk-0``."""
     return _FORMAT.sub("", volume.rpartition("/")[2])
 
 
 def owner_of(disk: str) -> int:
-    """Return the number of the guest that a disk is of."""
+    """Return the VMID in a disk's name, or 0 if it has none."""
     match = _OWNER.match(disk)
     return int(match[1]) if match else 0
 
 
 def disks(held: StorageVolumes) -> Mapping[str, tuple[DiskSnapshot, ...]]:
-    """Return the guests' disks of a storage, each with its snapshots; a disk that is gone may have left some."""
+    """Return the guest disks of a storage with their snapshots. A deleted disk may have left snapshots behind."""
     found: dict[str, list[DiskSnapshot]] = {}
     for name in held.names:
         short = disk_of(name)
@@ -72,9 +72,9 @@ def disks(held: StorageVolumes) -> Mapping[str, tuple[DiskSnapshot, ...]]:
 
 
 def memory(held: StorageVolumes) -> Iterator[tuple[int, str, str]]:
-    """Yield the volumes of a storage that hold a machine's memory: the guest's number, the snapshot's name, their own.
+    """Yield the VMID, the snapshot name and the volume name of each RAM state on a storage.
 
-    One that hibernates has one as well.
+    A hibernated VM also has such a volume.
     """
     for name in held.names:
         match = MEMORY.fullmatch(disk_of(name))
