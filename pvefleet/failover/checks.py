@@ -1,4 +1,4 @@
-"""What becomes of the guests of a node that is down: from facts to the places they can go to, and why some stay."""
+"""Decide what happens to each guest of a failed node: which node it moves to, or why it stays."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _LEFT = {
     "freeze": "the HA resource is frozen until its node is back online",
     "recovery": "HA has not found an eligible node for the guest yet (HA state: recovery)",
 }
-"""Guests that HA does not recover, or not yet, by the manager's word for them."""
+"""Why HA does not recover a guest, or not yet, by the resource's CRM state."""
 _RECOVERED = "the guest is an HA resource, so HA recovers it automatically"
 _UNKNOWN_NOTICE = 60.0
 
@@ -40,20 +40,20 @@ class Start(StrEnum):
     """Which of the guests that are moved are started."""
 
     ONBOOT = "onboot"
-    """Those that would have started with their node."""
+    """The guests that would have started with their node."""
     ALL = "all"
     NONE = "none"
 
 
 @dataclass(frozen=True, slots=True)
 class Wish:
-    """What an operator asks for.
+    """The options of a failover.
 
     Attributes:
-        to: the only node that may take guests; empty: any.
-        most_lost: a guest may lose so many seconds of writes; None: as many as it has to.
-        died: when the node went off, in seconds since the epoch, where that is known; None: when the others lost it,
-            or later.
+        lost: the failed node.
+        to: the only node that may receive guests; empty for any node.
+        most_lost: the seconds of writes that a guest may lose; None for no limit.
+        died: the Unix time at which the node stopped, if it is known. None means when it left the membership, or later.
     """
 
     lost: str
@@ -67,10 +67,10 @@ class Wish:
 def decide(
     facts: ClusterFacts, wish: Wish, accepted: frozenset[str] = frozenset(), *, supposed: bool = False
 ) -> Decision:
-    """Return where the guests of the node that is down go, and why others stay; *accepted* risks are ``CODE:SUBJECT``.
+    """Return where the failed node's guests go, and why others stay. *accepted* risks are ``CODE:SUBJECT``.
 
-    The facts are to hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS, ROOM and EVIDENCE; the last one not where it is
-    only *supposed* that the node goes off right now.
+    *facts* must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS, ROOM and EVIDENCE. With *supposed*, the node is only
+    assumed to fail right now, and EVIDENCE is not needed.
     """
     inventory = guest_inventory(facts)
     chosen = (
@@ -82,7 +82,7 @@ def decide(
     movable: list[Needs] = []
     staying: list[NotMoved] = []
     released: dict[int, str] = {}
-    coming = 0
+    ha_memory = 0
     for guest in inventory.guests:
         if guest.node != wish.lost or (chosen is not None and guest.vmid not in chosen):
             continue
@@ -98,7 +98,7 @@ def decide(
             wanted = replace(wanted, onboot=_wanted_by_ha((ha.resources or {})[sid(guest)]))
         recovered_by_ha = bool(why) and risk is None and ha.resources is not None
         if recovered_by_ha and _wanted_by_ha((ha.resources or {})[sid(guest)]):
-            coming += wanted.memory
+            ha_memory += wanted.memory
         why = untouchable.get(guest.vmid, why)
         if why:
             staying.append(NotMoved(guest.vmid, guest.type, wanted.name, why, risks=(risk,) if risk else ()))
@@ -107,14 +107,16 @@ def decide(
     now = int(clock_of(facts))
     end = LastMoment(now, now, now) if supposed else _end(facts, ha, wish)
     all_start, none_starts = wish.start is Start.ALL, wish.start is Start.NONE
-    terms = Terms(end, wish.most_lost, lambda one: all_start or (one.onboot and not none_starts), accepted)
-    there = places(facts, wish)
-    for place in there:
-        # HA chooses for itself, and spreads what it starts: nobody can say what goes where.
-        place.memory -= coming / len(there)
-    placed = place_all(movable, there, terms)
-    going = tuple(replace(one, ha=released[one.vmid]) if one.vmid in released else one for one in placed.going)
-    return Decision(going, tuple(sorted((*staying, *placed.staying), key=lambda one: one.vmid)), placed.doubts)
+    terms = Terms(end, wish.most_lost, lambda needed: all_start or (needed.onboot and not none_starts), accepted)
+    targets = places(facts, wish)
+    for place in targets:
+        # HA chooses the targets of its own guests and spreads them, so assume an even share for each node.
+        place.memory -= ha_memory / len(targets)
+    placed = place_all(movable, targets, terms)
+    going = tuple(
+        replace(guest, ha=released[guest.vmid]) if guest.vmid in released else guest for guest in placed.going
+    )
+    return Decision(going, tuple(sorted((*staying, *placed.staying), key=lambda guest: guest.vmid)), placed.doubts)
 
 
 def last_possible_write(facts: ClusterFacts, wish: Wish) -> int:
@@ -124,14 +126,14 @@ def last_possible_write(facts: ClusterFacts, wish: Wish) -> int:
 
 def _end(facts: ClusterFacts, ha: HaView, wish: Wish) -> LastMoment:
     missed = died_at(facts, wish.lost) or 0
-    # So many seconds the others may have needed to miss the node: busy ones take twice as long as others.
+    # The seconds that the other nodes may have needed to notice the failure. Busy nodes take twice as long.
     record = conf_of_record(facts)
     notice = 2 * timers(configured(record.conf)).cut_shows if record else _UNKNOWN_NOTICE
     return last_moment(ha, wish.lost, missed=missed, now=clock_of(facts), died=wish.died, notice=notice)
 
 
 def places(facts: ClusterFacts, wish: Wish) -> tuple[TargetNode, ...]:
-    """Return the members with quorum, in the order of hosts.toml: those that may take guests, and the others."""
+    """Return the remaining quorate nodes in hosts.toml order, including those that ``--to`` rules out."""
     found = tuple(target_node(facts, node.name) for node in speaking(facts) if node.name != wish.lost)
     view = view_of_record(facts)
     jobs = [(copies_to(view, job), job) for job in view.jobs] if view else []
@@ -143,25 +145,25 @@ def places(facts: ClusterFacts, wish: Wish) -> tuple[TargetNode, ...]:
 
 
 def clock_of(facts: ClusterFacts) -> float:
-    """Return the time by a node that speaks for the cluster; 0 where none was read."""
+    """Return the Unix time of a quorate node, or 0 if none was read."""
     return next((node.replication.clock for node in speaking(facts) if node.replication), 0.0)
 
 
 def storages_of(facts: ClusterFacts) -> Mapping[str, Storage] | None:
-    """Return the cluster's storages by name; None where no node that speaks for it gave them."""
+    """Return the cluster's storages by name, or None if no node of the main partition reported them."""
     main = membership(facts).main
     for node in facts.responding_nodes:
         found = node.replication.storages.value if node.replication else None
         if found is not None and main and node.name in main.viewers:
-            return {one.id: one for one in found}
+            return {storage.id: storage for storage in found}
     return None
 
 
 def _untouchable(facts: ClusterFacts, inventory: GuestInventory, lost: str) -> Mapping[int, str]:
-    """Return why guests may not be touched, whatever else holds: a clause each, by number."""
+    """Return, by VMID, why a guest must not be moved under any circumstances."""
     found = {vmid: f"the guest is already running on {name}" for vmid, name in inventory.ghosts if name != lost}
     found |= {vmid: f"the guest is running on {' and '.join(names)}" for vmid, names in inventory.twice}
-    found |= {one.vmid: "the nodes disagree on which node owns the guest" for one in inventory.owners}
+    found |= {dispute.vmid: "the nodes disagree on which node owns the guest" for dispute in inventory.owners}
     for job in jobs_of_record(facts) or ():
         if job.remove_job:
             how = f"pvesr update {job.id} --delete remove_job"
@@ -173,12 +175,12 @@ def _untouchable(facts: ClusterFacts, inventory: GuestInventory, lost: str) -> M
 
 
 def sid(guest: Guest) -> str:
-    """Return what HA calls a guest."""
+    """Return the guest's HA service ID, such as ``vm:100``."""
     return f"{'vm' if guest.type == 'qemu' else 'ct'}:{guest.vmid}"
 
 
 def under_ha(guest: Guest, ha: HaView) -> tuple[str, Risk | None]:
-    """Return why a guest is left to HA, and the risk of not doing so, where HA does nothing for it."""
+    """Return why a guest is left to HA and, if HA will not recover it, the risk to accept to move it anyway."""
     if ha.resources is None:
         return "the HA configuration could not be read, so the guest may be an HA resource", None
     resource = ha.resources.get(sid(guest))
@@ -193,12 +195,12 @@ def under_ha(guest: Guest, ha: HaView) -> tuple[str, Risk | None]:
 
 
 def _given_up(resource: HaResource, service: ServiceStatus | None) -> str:
-    """Return why HA leaves a guest where it is although it works; empty where it recovers it."""
+    """Return why an active CRM does not recover a guest, or an empty string if it does."""
     if resource.state == "disabled":
         return "the HA resource is disabled, so HA does not recover it"
     return _LEFT[service.state] if service and service.state in _LEFT else ""
 
 
 def _wanted_by_ha(resource: HaResource) -> bool:
-    """Would HA have the guest run? It starts its guests itself, whatever their ``onboot`` says."""
+    """Return whether HA would run the guest. HA starts its guests regardless of ``onboot``."""
     return resource.state in (None, "started", "enabled")

@@ -1,4 +1,4 @@
-"""``guest.failover`` and the ways back: from a command line to the procedure."""
+"""``guest.failover`` and ``guest.salvage``: validate the options and build the procedure."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ T = TypeVar("T", "Migrate", "Switchover", "Failback")
 def failover(
     fleet: Fleet, *, lost: str, to: str, guests: str, start: str, off: Sequence[str], died: str = ""
 ) -> Monitored:
-    """Return the procedure, while the node is being looked for: that takes longest, so it begins first.
+    """Return the failover procedure. The check for signs of life takes longest, so it is started first.
 
-    *off* are ``NODE=HOW IT IS KNOWN``, where no BMC can prove that the node is off; :func:`moment` reads *died*.
+    *off* holds ``NODE=REASON`` statements for when no BMC can prove that the node is off. :func:`moment` parses *died*.
     """
     lost = listed_node(fleet, "lost", lost, "specify the node that is down")
     to = listed_node(fleet, "to", to) if to else ""
@@ -50,9 +50,9 @@ def failover(
 
 
 def moment(text: str, *, now: float) -> float:
-    """Return the end of the minute that an operator names, in seconds since the epoch.
+    """Return the Unix time of the end of the minute that *text* names, in the local time zone.
 
-    The text is ``03:10``, the last one that there was, or ``2026-11-18 03:10``; by this machine's time zone.
+    *text* is ``2026-11-18 03:10``, or ``03:10`` for the most recent such time.
     """
     today = time.strftime("%Y-%m-%d", time.localtime(now))
     for written, back in ((text, 0.0), (f"{today} {text}", 0.0), (f"{today} {text}", _DAY)):
@@ -80,7 +80,7 @@ def travel(fleet: Fleet, kind: type[T], *, to: str, guests: str) -> T:
 
 
 def salvage(fleet: Fleet, *, node: str, guests: str) -> Salvage:
-    """Return the procedure that keeps a returned node's last writes."""
+    """Return the procedure that saves the unreplicated data on a returned node."""
     from pvefleet.failover.salvage import Salvage
     from pvefleet.guests.selector import parse
 

@@ -1,4 +1,4 @@
-"""Guests of a node that is down: where each goes, what it loses, and why others stay."""
+"""The result of planning a failover: where each guest goes, what it loses, and why others stay."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pvefleet.guests.fit import Doubt
 
 @dataclass(frozen=True, slots=True)
 class Rejected:
-    """A node that could have taken a guest, and does not; *newer* is how many seconds its copy is ahead, or 0."""
+    """A node that was not chosen for a guest. *newer* is by how many seconds its replica is newer, or 0."""
 
     node: str
     why: str
@@ -19,7 +19,7 @@ class Rejected:
 
 @dataclass(frozen=True, slots=True)
 class Risk:
-    """What speaks against moving one guest, and may be accepted by the code of its finding."""
+    """A risk that blocks the failover of one guest, and can be accepted by the code of its finding."""
 
     code: str
     why: str
@@ -30,20 +30,20 @@ class Relocated:
     """A guest that another node takes over.
 
     Attributes:
-        moment: when the state begins that its disks go on from, in seconds since the epoch; None where all are shared.
-        lost: seconds of writes that are lost with that at least, or at most where it is known when its node went off;
-            0 for shared disks, None where nobody can say.
+        moment: the Unix time of the state from which its disks continue; None if all disks are shared.
+        lost: the seconds of writes that are lost: a lower bound, or an upper bound if it is known when its node
+            stopped. 0 for shared disks, None if unknown.
         disks: the datasets of its local disks.
-        snapshot: that state's snapshots, where there are any.
-        back: the datasets that are taken back to it first, because they hold something that the others do not.
-        order, pause: as :class:`pvefleet.guests.guest_needs.Startup` has them.
-        unlock: the lock that is taken off it; empty without one.
-        risks: what was accepted for it.
-        ha: what HA calls it, where it is taken from HA first; else empty.
-        stale: what its configuration has and the copy has not, with the native command that mends it, a line each.
-        media: the ISO images in its drives, each with the drive: one that its new node has not is taken out.
-        lost_at_most: seconds of writes that are lost where its node was only cut off and has run on until now; None
-            where it has not, and where nobody can say.
+        snapshot: the name of that state's snapshot, if there is one.
+        back: the datasets that are first rolled back to that snapshot, because they hold data that the others lack.
+        order, pause: as in :class:`pvefleet.guests.guest_needs.Startup`.
+        unlock: the lock that is removed; empty if there is none.
+        risks: the risks that were accepted for the guest.
+        ha: its HA service ID if it is first released from HA; otherwise empty.
+        stale: one line for each thing that the configuration has and the replica lacks, with the native fix.
+        media: each drive that holds an ISO image, with the image. An image that the new node lacks is ejected.
+        lost_at_most: the seconds of writes that are lost if its node was only isolated and has kept running until now;
+            None if that is ruled out or unknown.
     """
 
     vmid: int
@@ -69,7 +69,7 @@ class Relocated:
 
 @dataclass(frozen=True, slots=True)
 class NotMoved:
-    """A guest that stays where it is; the *risks* that keep it may be accepted."""
+    """A guest that stays where it is. The *risks* that block it can be accepted."""
 
     vmid: int
     type: str
@@ -81,7 +81,7 @@ class NotMoved:
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """What becomes of the guests of a node: who goes, in the order of their starts, and who stays, by number.
+    """The outcome for a node's guests: the moved guests in startup order, and the staying guests by VMID.
 
     Attributes:
         doubts: the unread sources on which the placement of a guest depends, by guest ID.

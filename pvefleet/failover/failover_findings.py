@@ -1,4 +1,4 @@
-"""What speaks against a failover, and what an operator is shown and told of one."""
+"""The findings that block a failover, and the rows of its plan."""
 
 from __future__ import annotations
 
@@ -38,12 +38,12 @@ from pvefleet.guests.fit import doubt_findings
 from pvefleet.guests.gates import owners, speaking, unheard
 
 _SAME = 60
-"""Copies that are no further apart than this, in seconds, count as of one moment."""
+"""Replicas whose times differ by at most this many seconds count as being from the same point in time."""
 _EMPTY_IT = (
     "If the node works, migrate its guests instead: `pvefleet node.drain {subject} --plan`. If the node is faulty, "
     "power it off first: `pvefleet node.power {subject} off`"
 )
-"""What there is to do about a node that is a member."""
+"""The fix for a node that is still a cluster member."""
 OF_ONE_GUEST = frozenset(
     {
         LOSS_TOO_GREAT,
@@ -60,9 +60,9 @@ OF_ONE_GUEST = frozenset(
 
 
 def failover_findings(facts: ClusterFacts, wish: Wish) -> Iterator[Finding]:
-    """Yield what speaks against it: a node that may live, no quorum, views that differ; and the risks of single guests.
+    """Yield the blockers (the node may be running, no quorum, nodes disagree) and the risks of single guests.
 
-    The latter are those there would be if none were accepted, so that accepting one does not make it unknown.
+    The risks are calculated as if none were accepted, so that an accepted risk does not disappear from the findings.
     """
     members, name = membership(facts), wish.lost
     main = members.main
@@ -72,7 +72,7 @@ def failover_findings(facts: ClusterFacts, wish: Wish) -> Iterator[Finding]:
         fix = _EMPTY_IT if seen_by else ""
         yield LOST_NODE_LIVES.finding(name, f"{name} is still running: {sign}", fix=fix)
         return
-    proof = next((one for one in facts.proofs if one.node == name), None)
+    proof = next((candidate for candidate in facts.proofs if candidate.node == name), None)
     if proof is None:
         yield LOST_NODE_NOT_LOOKED_FOR.finding(name, f"{name} could not be checked for signs of life")
     elif not proof.suffices:
@@ -80,7 +80,7 @@ def failover_findings(facts: ClusterFacts, wish: Wish) -> Iterator[Finding]:
     if main is None or not main.quorate:
         status, subject = expected.view(facts), facts.cluster or "cluster"
         if len(members.partitions) > 1:
-            # Fewer votes would give quorum to one of them, while the other lives.
+            # Lowering the expected votes would give quorum to one partition while the other is still running.
             message = f"the cluster is split into the partitions {_sides(members)}, and none is quorate"
             fix = "Reconnect the partitions first. Check the corosync links: `pvefleet cluster.links`"
             yield NODES_DISAGREE.finding(subject, message, fix=fix)
@@ -96,27 +96,29 @@ def failover_findings(facts: ClusterFacts, wish: Wish) -> Iterator[Finding]:
             facts.cluster or "cluster", "the reachable nodes disagree on the cluster membership or on guest ownership"
         )
         return
-    for silent in unheard(facts):
-        message = f"{silent} is a cluster member but is unreachable, so its running guests and replicas are unknown"
-        yield MEMBER_UNREAD.finding(silent, message, lost=name)
+    for member in unheard(facts):
+        message = f"{member} is a cluster member but is unreachable, so its running guests and replicas are unknown"
+        yield MEMBER_UNREAD.finding(member, message, lost=name)
     decision = decide(facts, wish)
     behind_ha = _behind_ha(facts, wish, decision)
     yield from doubt_findings({**decision.doubts, **behind_ha.doubts})
-    for one in (*decision.staying, *behind_ha.staying):
-        for risk in one.risks:
-            yield kind_of(risk.code).finding(str(one.vmid), f"cannot fail over guest {one.vmid}: {risk.why}", lost=name)
+    for guest in (*decision.staying, *behind_ha.staying):
+        for risk in guest.risks:
+            yield kind_of(risk.code).finding(
+                str(guest.vmid), f"cannot fail over guest {guest.vmid}: {risk.why}", lost=name
+            )
     yield from _ran_on(facts, wish, decision)
     yield from _together(decision, name)
     yield from _mentions(facts, name)
 
 
 def _sides(members: Membership) -> str:
-    return " and ".join("+".join(one.viewers) for one in members.partitions)
+    return " and ".join("+".join(partition.viewers) for partition in members.partitions)
 
 
 def _behind_ha(facts: ClusterFacts, wish: Wish, decision: Decision) -> Decision:
-    """Return guests that HA has given up and that something else would keep as well, once they are taken from it."""
-    held = {one.vmid for one in decision.staying if any(risk.code == HA_DOES_NOTHING for risk in one.risks)}
+    """Return the guests that HA does not recover and that another reason would block after their release from HA."""
+    held = {guest.vmid for guest in decision.staying if any(risk.code == HA_DOES_NOTHING for risk in guest.risks)}
     if not held:
         return Decision((), ())
     taken = decide(facts, wish, frozenset(f"{HA_DOES_NOTHING}:{vmid}" for vmid in held))
@@ -124,9 +126,9 @@ def _behind_ha(facts: ClusterFacts, wish: Wish, decision: Decision) -> Decision:
 
 
 def _ran_on(facts: ClusterFacts, wish: Wish, decision: Decision) -> Iterator[Finding]:
-    """Yield that the node may have been cut off and not off, where nobody says when it went off."""
+    """Yield a finding that the node may have been isolated but running, unless ``--died`` was passed."""
     since = died_at(facts, wish.lost)
-    if wish.died is None and since is not None and any(one.moment is not None for one in decision.going):
+    if wish.died is None and since is not None and any(guest.moment is not None for guest in decision.going):
         minutes = max(1, round((clock_of(facts) - since) / 60))
         message = (
             f"if {wish.lost} was isolated rather than down, its guests may have kept writing for up to "
@@ -136,17 +138,17 @@ def _ran_on(facts: ClusterFacts, wish: Wish, decision: Decision) -> Iterator[Fin
 
 
 def _together(decision: Decision, lost: str) -> Iterator[Finding]:
-    """Yield that guests go on from different moments: what belongs together may not fit any more."""
-    moments = {one.moment for one in decision.going if one.moment is not None}
+    """Yield a finding if the guests' replicas differ in age, because related guests may then be inconsistent."""
+    moments = {guest.moment for guest in decision.going if guest.moment is not None}
     if len(moments) > 1 and max(moments) - min(moments) > _SAME:
-        lines = [f"{one.vmid} {one.name}: data loss {one.lost} s".replace(" :", ":") for one in decision.going]
+        lines = [f"{guest.vmid} {guest.name}: data loss {guest.lost} s".replace(" :", ":") for guest in decision.going]
         yield COPIES_OF_DIFFERENT_MOMENTS.finding(
             lost, f"the guests' replicas differ in age by up to {max(moments) - min(moments)} s", lines
         )
 
 
 def _mentions(facts: ClusterFacts, lost: str) -> Iterator[Finding]:
-    """Yield what in the cluster's configuration names the node and follows no guest: backups, storages, rules."""
+    """Yield the references to the node that do not move with a guest: backup jobs, storages and HA rules."""
     pve_name = next((node.pve_name for node in facts.nodes if node.name == lost), lost)
     found = mentions(facts, pve_name, [node.name for node in speaking(facts)])
     lines = [
@@ -161,17 +163,17 @@ def _mentions(facts: ClusterFacts, lost: str) -> Iterator[Finding]:
 
 
 def guest_moves(facts: ClusterFacts, decision: Decision, lost: str) -> tuple[GuestMove, ...]:
-    """Return what becomes of each guest: first those that go, in the order in which they are started."""
+    """Return the plan's row for each guest, beginning with the moved guests in their startup order."""
     now = clock_of(facts)
     staying = (
-        GuestMove(one.vmid, one.name, lost, "", None, None, False, one.why, _reasons(one.rejected))
-        for one in decision.staying
+        GuestMove(guest.vmid, guest.name, lost, "", None, None, False, guest.why, _reasons(guest.rejected))
+        for guest in decision.staying
     )
-    return (*(moved(one, lost, now) for one in decision.going), *staying)
+    return (*(moved(guest, lost, now) for guest in decision.going), *staying)
 
 
 def moved(one: Relocated, lost: str, now: float = 0.0) -> GuestMove:
-    """Return what becomes of a guest that another node takes; without the time, of one that has gone."""
+    """Return the row for a guest that is failed over. Without *now*, the row is for the result and has no age."""
     notes = []
     if one.back:
         notes.append("the disks are rolled back to their last common replication snapshot")

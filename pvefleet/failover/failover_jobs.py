@@ -1,4 +1,4 @@
-"""Replication around a failover: which jobs would overwrite what is still needed, and which may go on."""
+"""Replication during a failover: which jobs would overwrite data that is still needed, and which may continue."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from pvefleet.guests.replication_view import ReplicationView
 
 @dataclass(frozen=True, slots=True)
 class JobsAround:
-    """The enabled jobs of guests that move.
+    """The enabled replication jobs of the guests that move.
 
     Attributes:
-        stopped: these stay off: their target, as soon as the guest has moved, is the node that is down, or holds
-            something that the copy lacks from which the guest goes on.
-        held: these are off until the guests have moved.
+        stopped: jobs that stay disabled. After the move, their target is the failed node, or a node with data that the
+            guest's chosen replica lacks.
+        held: jobs that are disabled only until the guests have moved.
     """
 
     stopped: tuple[str, ...]
@@ -30,8 +30,8 @@ class JobsAround:
 
 
 def jobs_around(facts: ClusterFacts, going: Sequence[Relocated]) -> JobsAround:
-    """Return what has to be done about the jobs of guests that move."""
-    by_vmid = {one.vmid: one for one in going}
+    """Return which replication jobs of the moving guests must be disabled, and for how long."""
+    by_vmid = {guest.vmid: guest for guest in going}
     view = view_of_record(facts)
     if view is None:
         return JobsAround((), ())
@@ -43,7 +43,7 @@ def jobs_around(facts: ClusterFacts, going: Sequence[Relocated]) -> JobsAround:
         if guest is None or job.disabled:
             continue
         source, target = pools.get(guest.target), pools.get(job.target)
-        # Proxmox VE turns the job round that led to where the guest is now.
+        # Proxmox VE reverses the job whose target is the guest's new node.
         if (
             job.target == guest.target
             or source is None
@@ -58,28 +58,28 @@ def jobs_around(facts: ClusterFacts, going: Sequence[Relocated]) -> JobsAround:
 
 
 def _takes_away(view: ReplicationView, job: str, source: tuple[str, Pool], target: tuple[str, Pool]) -> bool:
-    """Would a run take anything away on its target: writes there, or snapshots that the new source has not?
+    """Return whether a run would destroy writes on its target, or snapshots that the new source lacks.
 
-    Where the two have nothing in common a run fails, takes nothing, and says so.
+    If the volumes have no common snapshot, the run fails with an error and destroys nothing.
     """
     found = tails_between(view, job, source, target)
-    return found is None or any(not one.stranger for one in found)
+    return found is None or any(not tail.stranger for tail in found)
 
 
 def _newest(pool: Pool) -> dict[int, int]:
-    """Return the latest moment of each guest's volumes."""
+    """Return the time of the latest replication snapshot of each guest's volumes."""
     latest: dict[int, int] = {}
     for dataset, snapshots in pool.snapshots.items():
         vmid = dataset.rpartition("/")[2].split("-")[1]
-        for one in snapshots:
-            latest[int(vmid)] = max(latest.get(int(vmid), 0), moment_of(one.name) or 0)
+        for snapshot in snapshots:
+            latest[int(vmid)] = max(latest.get(int(vmid), 0), moment_of(snapshot.name) or 0)
     return latest
 
 
 def forced_quorum(facts: ClusterFacts) -> bool:
-    """Is /etc/pve written without a majority: with fewer votes expected than the nodelist has, or by one node alone?
+    """Return whether /etc/pve is writable without a majority: with lowered expected votes, or in local mode.
 
-    pmxcfs in local mode knows of no cluster.
+    In local mode, pmxcfs reports no cluster.
     """
     if any(node.members.value and node.members.value.cluster is None for node in speaking(facts)):
         return True

@@ -1,7 +1,7 @@
-"""A guest whose node works and does not have its disks: may it go on from a copy, from which, and by which steps?
+"""Recover a guest from a replica when its node is running but has lost the guest's disks.
 
-The node was installed anew, or its pool has failed. Nothing can be migrated from there, and the node is not down, so
-nothing is taken over either: the guest's configuration goes to where its data is.
+The node was reinstalled, or its pool has failed. There is nothing to migrate, and no failover applies because the node
+is not down. Instead, the guest's configuration is moved to the node that has its data.
 """
 
 from __future__ import annotations
@@ -48,12 +48,13 @@ cd /etc/pve/nodes && { [ ! -e "$1" ] || timeout 5 mv -n "$1" "$2"; } && [ ! -e "
 
 @dataclass(frozen=True, slots=True)
 class FromCopy:
-    """A guest that goes on from its copy.
+    """A guest that is recovered from its replica.
 
     Attributes:
-        source: its own node, by its name in hosts.toml.
-        stopped: the replication jobs that stay off: they would lead to where its disks were, or to a newer copy.
-        held: those that are off until it has moved.
+        source: the guest's own node, by its name in hosts.toml.
+        stopped: the replication jobs that stay disabled, because their target is the node that lost the disks or has a
+            newer replica.
+        held: the jobs that are disabled until the guest has moved.
     """
 
     guest: Relocated
@@ -74,7 +75,7 @@ def from_copy(
     there: TargetNode,
     pools: Mapping[str, Pool | None],
 ) -> FromCopy | str:
-    """Return how a guest, by its needs and its own node, goes on from its copy *there*; or why it cannot, a clause."""
+    """Return how *guest*, given as its needs and its node, is recovered on *there*, or a clause saying why not."""
     wanted, source = guest
     copy = copy_of(wanted.disks, there.pool) if there.pool else None
     if copy is None or copy.lacks or copy.moment is None:
@@ -110,7 +111,7 @@ def from_copy(
 
 
 def gone_from(facts: ClusterFacts, *, node: str, disks: tuple[str, ...]) -> Verdict:
-    """Is it seen that the node does not have all of these disks?"""
+    """Check that at least one of these disks is known to be missing on *node*."""
     pool = pool_of(facts, node)
     if pool is None:
         return unmet(f"the ZFS pools of {node} could not be read")
@@ -122,24 +123,24 @@ def gone_from(facts: ClusterFacts, *, node: str, disks: tuple[str, ...]) -> Verd
 
 
 def intact(facts: ClusterFacts, *, guest: Relocated) -> Verdict:
-    """Has the node that takes the guest the copy from which it is to go on?"""
+    """Check that the guest's target node still has the planned replica."""
     pool = pool_of(facts, guest.target)
     if pool is None:
         return unmet(f"the ZFS pools of {guest.target} could not be read")
     held = (pool.snapshots.get(name, ()) for name in guest.disks)
-    whole = all(any(one.name == guest.snapshot for one in snapshots) for snapshots in held)
+    complete = all(any(snapshot.name == guest.snapshot for snapshot in snapshots) for snapshots in held)
     return (
         MET
-        if whole
+        if complete
         else unmet(f"the replica of guest {guest.vmid} on {guest.target} has changed since the plan was made")
     )
 
 
 def steps(one: FromCopy, names: tuple[str, str], *, most: int) -> Iterator[Step]:
-    """Yield the steps: jobs off, disks of one moment, the configuration moved, other jobs on, the guest started.
+    """Yield the steps: disable jobs, roll back disks, move the configuration, enable held jobs, start the guest.
 
-    *names* are what the cluster calls its own node, and the one that takes it; *most*, how many tasks run on a node at
-    the same time.
+    *names* are the cluster's names of the source node and the target node. *most* is the number of tasks that may run
+    on a node at the same time.
     """
     guest, through = one.guest, one.guest.target
     if one.stopped:

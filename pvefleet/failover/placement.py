@@ -1,6 +1,6 @@
-"""Which node takes which guest: the newest copy wins, as long as there is room for all that go there.
+"""Choose the target node for each guest: the node with the newest replica, as long as it has enough capacity.
 
-Guests are placed in the order in which they are started, so that where room runs out it is the last ones that stay.
+Guests are placed in their startup order, so if capacity runs out, the guests that start last stay behind.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ from pvefleet.guests.node_fit import can_start
 from pvefleet.guests.target_node import TargetNode
 
 _MUCH_OLDER = 900
-"""So many seconds lie between two runs of a replication job that says nothing else: no copy is older by chance."""
+"""The default interval of a replication job, in seconds. A greater difference between replicas is no accident."""
 _UNASKED = "--to selects another node"
 
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """What guests are moved by: when they wrote for the last time, and how many seconds one may lose; None: any."""
+    """The inputs for placement: when the guests last wrote, and the seconds that each may lose (None for any)."""
 
     end: LastMoment
     most_lost: float | None
@@ -44,7 +44,7 @@ class Terms:
 
 
 def place_all(guests: Sequence[Needs], places: Sequence[TargetNode], terms: Terms) -> Decision:
-    """Return where each guest of a node goes, or why it stays; what goes to a place is counted in there."""
+    """Return where each guest goes, or why it stays. The capacity of each guest is reserved on its target."""
 
     def start_order(guest: Needs) -> tuple[bool, int, int]:
         order = guest.startup.order
@@ -52,8 +52,8 @@ def place_all(guests: Sequence[Needs], places: Sequence[TargetNode], terms: Term
 
     doubts: dict[int, list[Doubt]] = defaultdict(list)
     settled = [_place(guest, places, terms, doubts) for guest in sorted(guests, key=start_order)]
-    staying = sorted((one for one in settled if isinstance(one, NotMoved)), key=lambda one: one.vmid)
-    return Decision(tuple(one for one in settled if isinstance(one, Relocated)), tuple(staying), dict(doubts))
+    staying = sorted((result for result in settled if isinstance(result, NotMoved)), key=lambda result: result.vmid)
+    return Decision(tuple(result for result in settled if isinstance(result, Relocated)), tuple(staying), dict(doubts))
 
 
 @dataclass(slots=True)
@@ -78,7 +78,7 @@ def _place(
     if why:
         return NotMoved(guest.vmid, guest.type, guest.name, why)
     found, rejected = _offers(guest, places, start=terms.starts(guest))
-    offers = [one for one in found if one.place.asked]
+    offers = [offer for offer in found if offer.place.asked]
     for place in places:
         if guest.disks and place.pool is None and guest.vmid in place.replicas:
             doubts[guest.vmid].append(Doubt(place.name, "the ZFS replicas"))
@@ -86,14 +86,14 @@ def _place(
         if offer.fit.doubts:
             doubts[guest.vmid] += offer.fit.doubts
     if not offers:
-        rejected += [Rejected(one.place.name, _UNASKED) for one in found]
+        rejected += [Rejected(offer.place.name, _UNASKED) for offer in found]
         return NotMoved(guest.vmid, guest.type, guest.name, "no other node can run the guest", tuple(rejected))
     best = min(offers, key=lambda offer: offer.rank)
-    rejected += [_passed_over(one, best) for one in found if one is not best]
+    rejected += [_passed_over(offer, best) for offer in found if offer is not best]
     risks = (*_risks(guest, best, terms), *_overflow(best, offers))
-    open_ = tuple(risk for risk in risks if f"{risk.code}:{guest.vmid}" not in terms.accepted)
-    if open_:
-        return NotMoved(guest.vmid, guest.type, guest.name, open_[0].why, tuple(rejected), open_)
+    unaccepted = tuple(risk for risk in risks if f"{risk.code}:{guest.vmid}" not in terms.accepted)
+    if unaccepted:
+        return NotMoved(guest.vmid, guest.type, guest.name, unaccepted[0].why, tuple(rejected), unaccepted)
     start = terms.starts(guest) and not best.fit.obstacles
     best.place.take(guest, start=start)
     return Relocated(
@@ -119,7 +119,7 @@ def _place(
 
 
 def _stuck(guest: Needs) -> str:
-    """Return why the guest cannot be anywhere else."""
+    """Return why the guest cannot run on any other node, or an empty string."""
     if guest.template:
         return "the guest is a template"
     if guest.lock and guest.lock not in FREED_BY_DEATH:
@@ -139,7 +139,7 @@ def _offers(guest: Needs, places: Sequence[TargetNode], *, start: bool) -> tuple
     rejected: list[Rejected] = []
     wanted = [disk.dataset for disk in guest.disks]
     for place in places:
-        # Most nodes have nothing of most guests, which can be told at once.
+        # Most nodes have no replica of most guests, which is cheap to detect.
         if wanted and place.pool is not None and place.pool.datasets.keys().isdisjoint(wanted):
             if place.asked:
                 rejected.append(_without_replica(place.name))
@@ -168,7 +168,7 @@ def _without_replica(node: str) -> Rejected:
 
 
 def _passed_over(offer: _Offer, best: _Offer) -> Rejected:
-    """Return why the guest does not go where it could, too."""
+    """Return why a node that could also run the guest was not chosen."""
     newer = (offer.copy.moment or 0) - (best.copy.moment or 0)
     if not offer.place.asked:
         why = _UNASKED
@@ -182,9 +182,9 @@ def _passed_over(offer: _Offer, best: _Offer) -> Rejected:
 
 
 def _lost(copy: Copy, end: LastMoment) -> int | None:
-    """Return how many seconds of writes a copy lacks; None where its own time cannot be right.
+    """Return the seconds of writes that a replica lacks, or None if its timestamp is implausible.
 
-    Where it is known when its node went off, it lacks no more; else, no less.
+    The result is an upper bound if it is known when the node stopped, and otherwise a lower bound.
     """
     if copy.moment is None:
         return 0
@@ -194,7 +194,7 @@ def _lost(copy: Copy, end: LastMoment) -> int | None:
 
 
 def _lost_at_most(copy: Copy, end: LastMoment) -> int | None:
-    """Return how many it lacks where the node has run on since it was lost; None where that is no question."""
+    """Return the seconds lost if the node kept running after it left the cluster; None if that does not apply."""
     if copy.moment is None or copy.moment > end.gone or end.latest == end.gone:
         return None
     return end.latest - copy.moment
@@ -227,10 +227,10 @@ def _risks(guest: Needs, best: _Offer, terms: Terms) -> Iterator[Risk]:
 
 
 def _overflow(best: _Offer, offers: Sequence[_Offer]) -> Iterator[Risk]:
-    """Yield that a much newer copy is passed over, because there is no room where it is."""
+    """Yield a risk if a much newer replica is not used because its node lacks capacity."""
     if len(offers) == 1:
         return
-    newest = max(offers, key=lambda one: one.copy.moment or 0)
+    newest = max(offers, key=lambda offer: offer.copy.moment or 0)
     older = (newest.copy.moment or 0) - (best.copy.moment or 0)
     if older > _MUCH_OLDER:
         yield Risk(

@@ -1,8 +1,8 @@
-"""``guest.failover``: the guests of a node that is down run on from their copies on other nodes.
+"""``guest.failover``: start the guests of a failed node from their replicas on other nodes.
 
-The order keeps every promise: nothing is done before the node is proven down; replication is stopped before anything
-moves, because it would overwrite the old disks as soon as the node is back; a guest is started only where every node
-says that it belongs, and after the node that had it was looked for once more.
+The order of the steps keeps this safe. Nothing is done until the node is confirmed down. Replication is disabled before
+anything moves, because it would overwrite the old disks as soon as the node returns. A guest is started only on the
+node that all nodes report as its owner, and only after the failed node was checked again for signs of life.
 """
 
 from __future__ import annotations
@@ -39,16 +39,16 @@ from pvefleet.ha.ha_commands import GivenUp
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on.
+    """The facts that a failover plan depends on.
 
     Attributes:
-        through: the member that writes /etc/pve.
-        since: since when the node is away, at the latest, in seconds since the epoch.
-        stopped: the jobs that replicate from or to the node: they stay off.
-        held: the jobs to other nodes, which are off until the guests have moved.
-        released: the guests that are taken from HA, by its names, and what it was to do with each.
-        forced: is there quorum only because fewer votes are expected?
-        given_up: those of the released that HA has in error.
+        through: the member that writes to /etc/pve.
+        since: the latest Unix time at which the node can have left the cluster.
+        stopped: the jobs that replicate from or to the failed node. They stay disabled.
+        held: the jobs to other nodes, which are disabled until the guests have moved.
+        released: the service ID and the requested state of each guest that is released from HA.
+        forced: the cluster is quorate only because the expected votes were lowered.
+        given_up: the released resources that are in the HA state ``error``.
     """
 
     through: str
@@ -65,11 +65,12 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class Failover(Procedure[Premise]):
-    """Run the guests of a node that is down on other nodes.
+    """Start the guests of a failed node on other nodes.
 
     Attributes:
-        off: node and how it is known that it is off, where no BMC can prove it.
-        begun: when it was asked for: what an earlier failover of the same node has left says nothing of this one.
+        off: pairs of a node and the operator's reason for knowing that it is off, if no BMC can prove that.
+        begun: when the command was started. It separates this run's task records from those of an earlier failover of
+            the same node.
     """
 
     name: ClassVar[str] = "guest.failover"
@@ -92,7 +93,7 @@ class Failover(Procedure[Premise]):
     )
     premise_type: ClassVar[type[Premise]] = Premise
     per_guest_codes: ClassVar[frozenset[str]] = failover_findings.OF_ONE_GUEST
-    """Findings that keep one guest where it is, and never the others."""
+    """Findings that block only one guest, and never the others."""
 
     wish: Wish
     off: tuple[tuple[str, str], ...] = ()
@@ -101,31 +102,27 @@ class Failover(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"fail over the guests of {self.wish.lost}"
 
     def summary_of(self, premise: Premise) -> str:
-        """Return the same with what the plan knows."""
         return f"fail over {count(len(premise.going), 'guest')} from {self.wish.lost}"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} guest.list"
 
     @property
     def operator_statements(self) -> Mapping[str, OperatorStatement]:
-        """What the operator states of each node."""
         return {node: OperatorStatement(sentence(node), how) for node, how in self.off}
 
     @property
     def presumed_down(self) -> tuple[str, ...]:
-        """The node that is down: it is looked for where its life is the question, and nowhere else."""
+        """The failed node. It is contacted only to check for signs of life."""
         return (self.wish.lost,)
 
     @property
     def confirmation(self) -> str:
-        """The node's name; the plan adds what is lost."""
+        """The operator's statements, or else the node's name. :meth:`confirmation_text` adds the data loss."""
         return ", ".join(sentence(node) for node, _ in self.off) or self.wish.lost
 
     def confirmation_text(self, premise: Premise) -> str:
@@ -149,53 +146,49 @@ class Failover(Procedure[Premise]):
         )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what speaks against it: a node that may live, no quorum; and the risks of single guests."""
         yield from failover_findings.failover_findings(facts, self.wish)
         yield from remembered(facts)
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
-        """Return what becomes of each guest, for the plan."""
         return failover_findings.guest_moves(facts, self._decide(facts), self.wish.lost)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return who goes where."""
         members, since = gates.speaking(facts), departure.died_at(facts, self.wish.lost)
         if not members or since is None:
             raise Refused(f"no quorate node reports when {self.wish.lost} left the corosync membership")
         decision = self._decide(facts)
         if not decision.going:
             raise Refused(f"no guest of {self.wish.lost} can be failed over")
-        # Why others were not chosen is for the plan: free memory is another number at every look, as the time is.
-        going = tuple(replace(one, rejected=(), risks=(), lost_at_most=None) for one in decision.going)
+        # Drop the details that only the plan shows. Free memory and the time change with every poll.
+        going = tuple(replace(guest, rejected=(), risks=(), lost_at_most=None) for guest in decision.going)
         jobs = failover_jobs.jobs_around(facts, going)
         return Premise(
             through=members[0].name,
             pve_names={node.name: node.pve_name for node in facts.nodes},
             since=since,
             going=going,
-            staying=tuple(one.vmid for one in decision.staying),
+            staying=tuple(guest.vmid for guest in decision.staying),
             stopped=jobs.stopped,
             held=jobs.held,
-            released=tuple((one.ha, ha_commands.wanted(facts, sid=one.ha)) for one in going if one.ha),
+            released=tuple((guest.ha, ha_commands.wanted(facts, sid=guest.ha)) for guest in going if guest.ha),
             forced=failover_jobs.forced_quorum(facts),
-            given_up=ha_commands.given_up(facts, sids=[one.ha for one in going if one.ha]),
+            given_up=ha_commands.given_up(facts, sids=[guest.ha for guest in going if guest.ha]),
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the steps: jobs off, disks aligned, configurations moved, other jobs on, guests started."""
+        """Yield one lane: disable jobs, roll back disks, move configurations, enable held jobs, start guests."""
         yield Lane(tuple(self._steps(premise)))
 
     def moved(self, premise: Premise) -> tuple[GuestMove, ...]:
-        """Return where the guests are, once it is through."""
         return tuple(
-            replace(failover_findings.moved(one, self.wish.lost), or_more=self._or_more(one)) for one in premise.going
+            replace(failover_findings.moved(guest, self.wish.lost), or_more=self._or_more(guest))
+            for guest in premise.going
         )
 
     def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
-        """Return what the operator has to know and do from now on."""
         lost = self.wish.lost
         lines = list(ha_commands.afterwards(dict(premise.released), premise.given_up))
-        if any(one.start for one in premise.going):
+        if any(guest.start for guest in premise.going):
             lines.append("to check that a guest has booted, run on its node: qm agent VMID ping, or pct exec VMID true")
         if premise.staying:
             staying = gates.numbers(premise.staying)
@@ -214,7 +207,7 @@ class Failover(Procedure[Premise]):
         return tuple(lines)
 
     def _or_more(self, guest: Relocated) -> bool:
-        """May a guest lose more than is known? It goes on from a copy, and its node may have run on unseen."""
+        """Return whether the loss is a lower bound: the guest uses a replica, and its node may have kept running."""
         return guest.moment is not None and self.wish.died is None
 
     def _decide(self, facts: ClusterFacts) -> Decision:
@@ -222,24 +215,24 @@ class Failover(Procedure[Premise]):
 
     def _steps(self, premise: Premise) -> Iterator[Step]:
         lost, going, through = self.wish.lost, premise.going, premise.through
-        risks = [one.partition(":") for one in self.accepted]
-        unheard = tuple(name for code, _, name in risks if code == MEMBER_UNREAD)
-        handover = Handover(lost, through, premise.pve_names, premise.since, self.begun, unheard)
+        risks = [key.partition(":") for key in self.accepted]
+        unreachable = tuple(name for code, _, name in risks if code == MEMBER_UNREAD)
+        handover = Handover(lost, through, premise.pve_names, premise.since, self.begun, unreachable)
         if premise.stopped:
-            # Taken back, they run again only where their guests are on the node again.
-            home = partial(gates.still_on, node=lost, vmids=tuple(one.vmid for one in going))
+            # The undo enables the jobs only if their guests are back on the failed node.
+            home = partial(gates.still_on, node=lost, vmids=tuple(guest.vmid for guest in going))
             back = switch_step("jobs/stop/back", premise.stopped, on=True, through=through, gate=(home,))
             yield replace(switch_step("jobs/stop", premise.stopped, on=False, through=through), undo=back)
         if premise.held:
             yield switch_step("jobs/hold", premise.held, on=False, through=through, until="jobs/resume")
         if premise.released:
             yield release_step(premise.released, handover, premise.given_up)
-        for target in dict.fromkeys(one.target for one in going if one.back):
-            yield back_step(target, [one for one in going if one.back and one.target == target], handover)
+        for target in dict.fromkeys(guest.target for guest in going if guest.back):
+            yield back_step(target, [guest for guest in going if guest.back and guest.target == target], handover)
         yield take_step(going, handover)
         if premise.held:
             yield switch_step("jobs/resume", premise.held, on=True, through=through)
-        if locked := [one for one in going if one.unlock]:
+        if locked := [guest for guest in going if guest.unlock]:
             yield unlock_step(locked, handover)
         yield from start_steps(going, handover)
         yield health_step(going)

@@ -1,7 +1,7 @@
-"""``guest.salvage``: the last writes on a node that was away are set aside, before the next copy would take them away.
+"""``guest.salvage``: save the unreplicated data on a returned node before replication overwrites it.
 
-A volume is renamed to what is no guest's, so that replication does not know it any more and sends a whole new copy. A
-snapshot or a clone would not do: what is received replaces the volume with all of its snapshots.
+Each volume gets a name that belongs to no guest, so replication no longer recognizes it and sends a full new replica. A
+snapshot or clone would not be enough, because the received stream replaces the volume with all its snapshots.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from pvefleet.replication.replication_steps import COPY_READS
 _SECONDS = 30.0
 _WITHIN = 20.0
 
-# What runs, or belongs here, uses its disks.
+# A guest that is owned by this node, or running on it, is using its disks.
 _RENAME = f"""\
 set -u
 id=$1
@@ -46,7 +46,7 @@ exit "${{failed:-0}}"
 
 @dataclass(frozen=True, slots=True)
 class Leftover:
-    """One volume that is set aside: its name, which the next copy would have as well, and its new one."""
+    """A volume to save: its present name, which the next replica would also use, and its new name *aside*."""
 
     vmid: int
     dataset: str
@@ -54,13 +54,13 @@ class Leftover:
 
 
 def leftovers(facts: ClusterFacts, node: str, selector: str) -> tuple[Leftover, ...]:
-    """Return every volume of guests with last writes on *node*: all of a guest's, since they belong together."""
+    """Return all volumes on *node* of each guest with unreplicated data there. A guest's volumes belong together."""
     view, pool = view_of_record(facts), pool_of(facts, node)
     if view is None or pool is None or view.storages is None:
         return ()
     chosen = frozenset(select(parse(selector), universe(facts, guest_inventory(facts))).vmids)
-    pools = {one.name: pool_of(facts, one.name) for one in facts.responding_nodes}
-    # A job that was deleted meanwhile, or names no source, leaves the old disks there all the same.
+    pools = {member.name: pool_of(facts, member.name) for member in facts.responding_nodes}
+    # The old disks remain even if their job has been deleted or names no source.
     leading = {job.guest: job.id for job in view.jobs if copies_to(view, job) == node}
     # HA leaves the job of a recovered guest enabled. The guest did run on the node, so even a small write counts.
     displaced = {guest.job.id for guest in displaced_guests(facts, node)}
@@ -68,28 +68,28 @@ def leftovers(facts: ClusterFacts, node: str, selector: str) -> tuple[Leftover, 
     strict = replace(view, jobs=jobs)
     found: list[Leftover] = []
     for vmid, (owner, _) in sorted((view.guests or {}).items()):
-        theirs = pools.get(owner)
-        # Without disks of its own the guest has no last writes there, but its last data: that keeps its name.
-        if vmid not in chosen or owner == node or theirs is None or lacking_disks(facts, vmid):
+        owner_pool = pools.get(owner)
+        # If the owner lacks the disks, these volumes are the guest's last copy and must keep their names.
+        if vmid not in chosen or owner == node or owner_pool is None or lacking_disks(facts, vmid):
             continue
-        if tails_between(strict, leading.get(vmid, f"{vmid}-0"), (owner, theirs), (node, pool)):
+        if tails_between(strict, leading.get(vmid, f"{vmid}-0"), (owner, owner_pool), (node, pool)):
             volumes = copied_volumes(vmid, view.configs[vmid], view.storages).values()
             found += [_leftover(vmid, dataset, pool) for dataset in volumes if dataset in pool.datasets]
     return tuple(found)
 
 
 def _leftover(vmid: int, dataset: str, pool: Pool) -> Leftover:
-    """Return a volume with its new name, which is no guest's, and another one each time that the node was away."""
-    folder, _, name = dataset.rpartition("/")
-    last = max((moment_of(one.name) or 0 for one in pool.snapshots.get(dataset, ())), default=0)
-    return Leftover(vmid, dataset, f"{folder}/salvage-{last}-{name}")
+    """Return a volume with its new name, which belongs to no guest and differs for each outage of the node."""
+    parent, _, name = dataset.rpartition("/")
+    last = max((moment_of(snapshot.name) or 0 for snapshot in pool.snapshots.get(dataset, ())), default=0)
+    return Leftover(vmid, dataset, f"{parent}/salvage-{last}-{name}")
 
 
 def _unread(facts: ClusterFacts) -> str:
-    """Return a node whose disks were not read, and which may have some; empty without one."""
+    """Return a node that may have ZFS volumes but whose volumes were not read, or an empty string."""
     for node in facts.nodes:
         seen = (node.zfs.datasets, node.zfs.snapshots) if node.zfs else ()
-        if not seen or any(one.problem and one.kind is not ProblemKind.ABSENT for one in seen):
+        if not seen or any(source.problem and source.kind is not ProblemKind.ABSENT for source in seen):
             return node.name
     return ""
 
@@ -119,42 +119,44 @@ def _require_sources(facts: ClusterFacts, node: str, selector: str) -> None:
 
 
 def set_aside(facts: ClusterFacts, *, node: str, volumes: Sequence[Leftover]) -> Verdict:
-    """Are these volumes all there under their new names?"""
+    """Check that all volumes exist under their new names."""
     pool = pool_of(facts, node)
     if pool is None:
         return unmet(f"the ZFS pools of {node} could not be read")
-    missing = [one.aside for one in volumes if one.aside not in pool.datasets]
+    missing = [volume.aside for volume in volumes if volume.aside not in pool.datasets]
     return unmet(f"ZFS volume {missing[0]} does not exist on {node}") if missing else MET
 
 
 def back_in_place(facts: ClusterFacts, *, node: str, volumes: Sequence[Leftover]) -> Verdict:
-    """Have these volumes their old names?"""
+    """Check that all volumes have their original names again."""
     pool = pool_of(facts, node)
     if pool is None:
         return unmet(f"the ZFS pools of {node} could not be read")
-    missing = [one.dataset for one in volumes if one.dataset not in pool.datasets or one.aside in pool.datasets]
+    missing = [
+        volume.dataset for volume in volumes if volume.dataset not in pool.datasets or volume.aside in pool.datasets
+    ]
     return unmet(f"ZFS volume {missing[0]} on {node} has not been renamed back") if missing else MET
 
 
 def without(facts: ClusterFacts, *, node: str, datasets: Sequence[str]) -> Verdict:
-    """Has the node none of these datasets?"""
+    """Check that none of these datasets exists on *node*."""
     pool = pool_of(facts, node)
     if pool is None:
         return unmet(f"the ZFS pools of {node} could not be read")
-    there = [name for name in datasets if name in pool.datasets]
-    return unmet(f"ZFS volume {there[0]} exists on {node}") if there else MET
+    existing = [name for name in datasets if name in pool.datasets]
+    return unmet(f"ZFS volume {existing[0]} exists on {node}") if existing else MET
 
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on: what is set aside."""
+    """The volumes that the plan renames."""
 
     volumes: tuple[Leftover, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Salvage(Procedure[Premise]):
-    """Set the last writes on a returned node aside, of the selected guests that it had."""
+    """Rename the volumes on a returned node that hold unreplicated data of the selected guests."""
 
     name: ClassVar[str] = "guest.salvage"
     reads: ClassVar[frozenset[Section]] = frozenset({Section.GUESTS, *COPY_READS})
@@ -167,17 +169,15 @@ class Salvage(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"save the unreplicated data on {self.node}"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} guest.failback --to {self.node}"
 
     @property
     def afterwards(self) -> tuple[str, ...]:
-        """Where it is, and how it goes when it is not needed any more."""
+        """How to find the saved disks, and how to delete them when they are no longer needed."""
         return (
             f"list the saved disks on {self.node}: zfs list | grep salvage-",
             "a saved VM disk is available as /dev/zvol/NAME; delete it when it is no longer needed: zfs destroy -r "
@@ -185,11 +185,10 @@ class Salvage(Procedure[Premise]):
         )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
-        """Nothing speaks against keeping data."""
+        """Yield nothing, because saving data has no blockers."""
         yield from ()
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return the volumes."""
         _require_sources(facts, self.node, self.guests)
         volumes = leftovers(facts, self.node, self.guests)
         if not volumes:
@@ -201,17 +200,16 @@ class Salvage(Procedure[Premise]):
         return Premise(volumes)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield a lane for each guest."""
-        for vmid in dict.fromkeys(one.vmid for one in premise.volumes):
-            yield Lane((self._aside(vmid, tuple(one for one in premise.volumes if one.vmid == vmid)),))
+        for vmid in dict.fromkeys(volume.vmid for volume in premise.volumes):
+            yield Lane((self._aside(vmid, tuple(volume for volume in premise.volumes if volume.vmid == vmid)),))
 
     def _aside(self, vmid: int, volumes: tuple[Leftover, ...]) -> Step:
         back = Step(
             id=f"back/{vmid}",
             title=f"restore the names of the old disks of guest {vmid} on {self.node}",
             reads=frozenset({Section.ZFS}),
-            gate=(partial(without, node=self.node, datasets=tuple(one.dataset for one in volumes)),),
-            act=(self._rename(vmid, [(one.aside, one.dataset) for one in volumes]),),
+            gate=(partial(without, node=self.node, datasets=tuple(volume.dataset for volume in volumes)),),
+            act=(self._rename(vmid, [(volume.aside, volume.dataset) for volume in volumes]),),
             done=(partial(back_in_place, node=self.node, volumes=volumes),),
             timeout=_WITHIN,
         )
@@ -224,17 +222,17 @@ class Salvage(Procedure[Premise]):
                 partial(gates.taken, node=self.node, vmids=(vmid,)),
                 partial(gates.does_not_run, node=self.node, vmid=vmid),
             ),
-            act=(self._rename(vmid, [(one.dataset, one.aside) for one in volumes]),),
+            act=(self._rename(vmid, [(volume.dataset, volume.aside) for volume in volumes]),),
             done=(partial(set_aside, node=self.node, volumes=volumes),),
             timeout=_WITHIN,
             undo=back,
         )
 
     def _rename(self, vmid: int, pairs: list[tuple[str, str]]) -> Command:
-        words = [word for pair in pairs for word in pair]
+        arguments = [name for pair in pairs for name in pair]
         return Command(
             self.node,
-            ("/bin/sh", "-c", _RENAME, "pvefleet-rename", str(vmid), *words),
+            ("/bin/sh", "-c", _RENAME, "pvefleet-rename", str(vmid), *arguments),
             _SECONDS * len(pairs),
             note="; ".join(f"zfs rename {old} {new}" for old, new in pairs),
             may_refuse=True,

@@ -1,4 +1,4 @@
-"""Steps that start the guests of a node that is down where they are now, in their order, and prove that they work."""
+"""Steps that start the guests of a failed node on their new nodes, in startup order, and verify them."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from pvefleet.guests.guest_lanes import PlacedGuest
 from pvefleet.replication.replication_steps import WITHIN
 
 _START_SECONDS = 360.0
-"""Proxmox VE itself waits for a missing volume for 300 s."""
+"""Proxmox VE itself waits 300 s for a missing volume."""
 HOLD = 5.0
-"""So many seconds all guests that were started have to go on running."""
+"""Seconds for which all started guests must keep running."""
 
-# A medium that is not here would keep its guest from starting.
+# Remove the task records of earlier failovers, and eject missing ISO images, which would prevent the start.
 _PREPARE_START = f"""\
 program=$1 id=$2 key=$3
 for old in {FOLDER}/start-"$id"-* {FOLDER}/back-"$id"-* {FOLDER}/take-"$id"-* {FOLDER}/unlock-"$id"-*; do
@@ -37,8 +37,8 @@ if [ "$program" = qm ]; then
 fi
 """
 
-# Who waits for its turn may do so for minutes: it is not started any more once the node is a member again. That nobody
-# answers does not mean that it is none.
+# A queued start can wait for minutes. It is cancelled if the failed node is a member again by then. If the membership
+# cannot be read, the node is not assumed to be offline.
 _BACK_AGAIN = """\
 timeout 5 grep -q '"{0}": *{{ *"id": *[0-9]*, *"online": *1' /etc/pve/.members
 case $? in 0) echo "{0} has rejoined the cluster" ;; 1) ;; *) exit 1 ;; esac
@@ -46,19 +46,19 @@ case $? in 0) echo "{0} has rejoined the cluster" ;; 1) ;; *) exit 1 ;; esac
 
 
 def start_steps(guests: Sequence[Relocated], handover: Handover) -> tuple[Step, ...]:
-    """Return the steps that start guests, one per place in their order; the last one proves that all are through.
+    """Return one start step for each startup order. The last step also verifies the result for all guests.
 
-    A guest that cannot go, or does not start, keeps nobody behind it: only then is it said. *guests* are all that go,
-    also those that are not started.
+    A guest that was not moved or does not start does not block later guests, and is reported only by the last step.
+    *guests* are all moved guests, including those that are not started.
     """
     groups: dict[int | None, list[Relocated]] = {}
-    for one in guests:
-        if one.start:
-            groups.setdefault(one.order, []).append(one)
+    for guest in guests:
+        if guest.start:
+            groups.setdefault(guest.order, []).append(guest)
     proof = partial(takeover.all_through, guests=tuple(guests), lost=handover.lost, key=handover.key)
     steps = [
         _start_step("last" if order is None else str(order), groups[order], handover)
-        for order in sorted(groups, key=lambda one: (one is None, one or 0))
+        for order in sorted(groups, key=lambda position: (position is None, position or 0))
     ]
     if not steps:
         reads = frozenset({Section.GUESTS, Section.TASKS})

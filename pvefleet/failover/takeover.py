@@ -23,29 +23,29 @@ __all__ = ["speaking"]
 
 
 def not_elsewhere(facts: ClusterFacts, *, lost: str, guests: Iterable[Moved]) -> Verdict:
-    """Does nobody own any of these guests but the lost node, or the one that takes it already?
+    """Check that each guest is owned either by the failed node or already by its target.
 
-    Several nodes may have to move them: whoever was cut off in between goes on with the others.
+    Several nodes may have to run the moves, so an interrupted step continues with the remaining guests.
     """
     known = owners(facts)
     if known is None:
         return OWNERS_DISAGREE
-    gone = [guest.vmid for guest in guests if known.get(guest.vmid) not in (lost, guest.target)]
-    return unmet(f"{lost} no longer owns {numbers(gone)}") if gone else MET
+    elsewhere = [guest.vmid for guest in guests if known.get(guest.vmid) not in (lost, guest.target)]
+    return unmet(f"{lost} no longer owns {numbers(elsewhere)}") if elsewhere else MET
 
 
 def down_or_back(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Is the node proven down, or a member again that agrees about the guests? Anything else may run them."""
-    if any(one.name == node for one in speaking(facts)):
+    """Check that *node* is confirmed down, or has rejoined and agrees on the owners. Otherwise it may run guests."""
+    if any(member.name == node for member in speaking(facts)):
         return MET if owners(facts) is not None else OWNERS_DISAGREE
     return absent_proven(facts, names=(node,))
 
 
 def untouched(facts: ClusterFacts, *, guests: Sequence[Relocated], lost: str) -> Verdict:
-    """Has none of these guests run on the node that took it? Then what it had before is all there is of it.
+    """Check that none of these guests has run on its target node, so that its old disks still hold all its data.
 
-    What was written is counted from the newest snapshot: behind one that was taken since, nobody sees it any more. What
-    the *lost* node still has was never taken.
+    ZFS counts written bytes from the newest snapshot, so a later snapshot would hide writes and also fails the check.
+    Guests that the node *lost* still owns were never moved and are skipped.
     """
     known = owners(facts)
     if known is None:
@@ -67,49 +67,49 @@ def untouched(facts: ClusterFacts, *, guests: Sequence[Relocated], lost: str) ->
 
 
 def _is_newest(pool: Pool, dataset: str, snapshot: str) -> bool:
-    """Does nothing on the dataset come after that snapshot but what was written to it?"""
+    """Return whether *snapshot* is the dataset's newest snapshot."""
     last = next(iter(reversed(pool.snapshots.get(dataset, ()))), None)
     return last is not None and last.name == snapshot
 
 
 def gone_or_failed(facts: ClusterFacts, *, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
-    """Has each of these guests left the node, or is it known why it cannot? Then nobody waits for it."""
+    """Check that each guest has left the failed node, or that its move is known to have failed."""
     known = owners(facts)
     if known is None:
         return OWNERS_DISAGREE
-    left = [one.vmid for one in guests if known.get(one.vmid) == lost and not _kept(facts, one, key)]
+    left = [guest.vmid for guest in guests if known.get(guest.vmid) == lost and not _kept(facts, guest, key)]
     return unmet(f"{lost} still owns {numbers(left)}") if left else MET
 
 
 def _kept(facts: ClusterFacts, guest: Moved, key: str) -> str:
-    """Return why the guest was not taken from its node; empty where nothing is known to have failed."""
+    """Return why the guest was not moved from its node, or an empty string if no failure is known."""
     return _failure(facts, task_name("take", guest, key)) or _failure(facts, task_name("back", guest, key))
 
 
 def _failure(facts: ClusterFacts, name: str) -> str:
-    """Return why an attempt has failed, wherever it was made; empty while it goes on, and where it has not."""
+    """Return the error of the task *name* on any node; empty if it is still running or has not failed."""
     tasks = (task_on(facts, node=node.name, task=name) for node in facts.responding_nodes)
     return next((task.failure for task in tasks if task is not None and task.failure), "")
 
 
 def task_name(what: str, guest: Moved, key: str) -> str:
-    """Return the name under which a node knows what is done for a guest: ``back``, ``take``, ``unlock`` or ``start``.
+    """Return the name of a guest's task. *what* is ``back``, ``take``, ``unlock`` or ``start``.
 
-    The *key* is the failover's: what has failed in another one says nothing of this.
+    *key* identifies the failover, so that the failures of another failover are ignored.
     """
     return f"{what}-{guest.vmid}-{key}"
 
 
 def tried(facts: ClusterFacts, *, guests: Sequence[Moved], key: str) -> Verdict:
-    """Has each of these guests been started, or has that failed? Then nobody behind them has to wait any longer.
+    """Check that each guest's start has ended, successfully or not, so that later guests can start.
 
-    One that was not to be started any more when its turn came still has to be, and so has one of which its node knows
-    nothing: to wait for either is no use.
+    A start that was cancelled in the queue, or of which the node has no record, must be issued again. Waiting does not
+    help in either case, so the check fails permanently.
     """
     held: dict[str, list[int]] = {}
     missing: list[int] = []
     for guest in guests:
-        node = next((one for one in facts.responding_nodes if one.name == guest.target), None)
+        node = next((member for member in facts.responding_nodes if member.name == guest.target), None)
         if not (node and node.detached and node.detached.value is not None):
             return unmet(f"the background tasks on {guest.target} could not be read")
         task = task_on(facts, node=guest.target, task=task_name("start", guest, key))
@@ -121,12 +121,12 @@ def tried(facts: ClusterFacts, *, guests: Sequence[Moved], key: str) -> Verdict:
             held.setdefault(task.said, []).append(guest.vmid)
     if missing:
         held["no start task was found"] = missing
-    why = "; ".join(f"did not start {numbers(vmids)}: {said}" for said, vmids in held.items())
+    why = "; ".join(f"did not start {numbers(vmids)}: {reason}" for reason, vmids in held.items())
     return given_up(why) if why else MET
 
 
 def all_through(facts: ClusterFacts, *, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
-    """Is each of these guests where it was to go, and does it run if it was to? Where the others cannot, why not?"""
+    """Check that each guest is on its target and is running if it should be. Report why for guests that failed."""
     known = owners(facts)
     if known is None:
         return OWNERS_DISAGREE
@@ -155,7 +155,7 @@ def all_through(facts: ClusterFacts, *, guests: Sequence[Relocated], lost: str, 
 
 
 def machines_work(facts: ClusterFacts, *, guests: Sequence[Moved]) -> Verdict:
-    """Does QEMU itself call these machines running? One whose disk fails is stopped while its process lives on."""
+    """Check that QEMU reports these VMs as running. A VM with a failed disk is paused while its process lives on."""
     seen = {node.name: node.machine_states.value for node in facts.responding_nodes if node.machine_states}
     for guest in guests:
         states = seen.get(guest.target)
@@ -169,7 +169,7 @@ def machines_work(facts: ClusterFacts, *, guests: Sequence[Moved]) -> Verdict:
 
 
 def taken_back(facts: ClusterFacts, *, node: str, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
-    """Are the disks of each guest back at its copy's moment? Or does it go on from there, or has that failed?"""
+    """Check that each guest's disks are rolled back, or that the guest has moved or its rollback has failed."""
     known, pool = owners(facts), pool_of(facts, node)
     for guest in guests:
         if (known is not None and known.get(guest.vmid) != lost) or _failure(facts, task_name("back", guest, key)):
@@ -185,14 +185,14 @@ def taken_back(facts: ClusterFacts, *, node: str, guests: Sequence[Relocated], l
 
 
 def unlocked_or_failed(facts: ClusterFacts, *, guest: Relocated, lost: str, key: str) -> Verdict:
-    """Has the guest no lock on the node that took it, or is it known why it keeps that, or its old place?"""
+    """Check that the guest is unlocked on its target, or that it was not moved or the unlock has failed."""
     if (owners(facts) or {}).get(guest.vmid) == lost or _failure(facts, task_name("unlock", guest, key)):
         return MET
     return unlocked(facts, guest=guest)
 
 
 def left_by_ha(facts: ClusterFacts, *, sids: Sequence[str], key: str) -> Verdict:
-    """Does HA leave each of these guests alone, or is it known why it does not? That one stays, and keeps no other."""
+    """Check that HA ignores each resource, or that its release has failed. Such a guest stays and blocks no other."""
     resources = ha_view(facts, membership(facts)).resources
     if resources is None:
         return unmet("the HA resources could not be read")

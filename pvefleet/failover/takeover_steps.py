@@ -1,7 +1,7 @@
-"""Steps that take guests over from a node that is down: jobs, disks, configurations, starts.
+"""Steps that take over the guests of a failed node: replication jobs, HA, disks, configurations and locks.
 
-Each is one script for all guests of a node, because fifty guests must not take fifty round trips. What each guest comes
-to is read from the cluster, never from the script.
+Each step uses one script for all guests of a node, so that fifty guests do not take fifty round trips. The result for
+each guest is read from the cluster, never from the script.
 """
 
 from __future__ import annotations
@@ -28,16 +28,17 @@ from pvefleet.ha.ha_commands import GivenUp
 from pvefleet.replication.replication_steps import COMMAND_SECONDS, WITHIN
 
 PROOF = frozenset({Section.HA, Section.EVIDENCE})
-"""What it takes to say that a node is down."""
+"""The sections needed to confirm that a node is down."""
 FOLDERS = {"qemu": "qemu-server", "lxc": "lxc"}
-"""Where a node has the configurations of its guests, by their type."""
+"""The directory in which a node keeps the configurations of each guest type."""
 _MOVE_SECONDS = 5.0
-"""A rename in /etc/pve takes some milliseconds, and waits for the others in a cluster under load."""
+"""A rename in /etc/pve takes milliseconds, but it waits for the other nodes if the cluster is under load."""
 VIEWS_SECONDS = 15.0
-"""Until every node sees what was done in /etc/pve."""
+"""Seconds until every node sees a change in /etc/pve."""
 _ROLLBACK_SECONDS = 60.0
 
-# One that HA was to let go, and still has, is started by HA alone. What cannot be read proves nothing.
+# A guest that HA should have released but still manages may be started only by HA. If resources.cfg cannot be read, the
+# guest counts as managed.
 _HELD = """\
 held() {
   [ -n "$1" ] && [ -e /etc/pve/ha/resources.cfg ] || return 1
@@ -49,8 +50,8 @@ held() {
 }
 """
 
-# Who is a member again has its guests back: nothing is taken from it. That is looked at anew before each of them,
-# because from becoming a member to starting its guests a node takes seconds, and from here to the next line is none.
+# A node that has rejoined keeps its remaining guests. The membership is checked again before each move: a node needs
+# seconds between rejoining and starting its guests, while the move follows the check immediately.
 _MOVE = f"""\
 set -u
 {attempts.NOTE}{_HELD}
@@ -64,7 +65,7 @@ while [ $# -ge 5 ]; do
   from=$1/$3 to=$2/$3 name=$4 sid=$5
   shift 5
   [ -e "$from" ] || continue
-  # Its disks are not what they have to be.
+  # Skip a guest whose disks were not rolled back successfully.
   [ ! -e "{FOLDER}/back-$name" ] || continue
   if ! gone; then
     echo "$away has rejoined the cluster"
@@ -79,7 +80,7 @@ while [ $# -ge 5 ]; do
     failed=1
     continue
   fi
-  # It exits with 0 also where it has done nothing: what it has done is looked at.
+  # mv -n also exits with 0 if it has moved nothing, so check the result.
   said=$(timeout {_MOVE_SECONDS:.0f} mv -n "$from" "$to" 2>&1)
   moved=yes
   [ ! -e "$to" ] || continue
@@ -104,14 +105,14 @@ for snapshot; do zfs rollback -r "$snapshot" || exit; done
 def switch_step(
     name: str, jobs: Sequence[str], *, on: bool, through: str, gate: tuple[Check, ...] = (), until: str = ""
 ) -> Step:
-    """Return the step that lets replication jobs run, or keeps them from it; *through* is a node with quorum."""
+    """Return the step that enables or disables replication jobs. *through* is a quorate node."""
     verb, check = ("enable", replication_jobs.enabled) if on else ("disable", replication_jobs.disabled)
     return Step(
         id=name,
         title=f"{verb} {'replication job' if len(jobs) == 1 else 'replication jobs'} {listed(jobs)}",
         reads=frozenset({Section.REPLICATION_CONFIG}),
         gate=(partial(cluster_health.pmxcfs_writable, node=through), *gate),
-        # A job that does not run overwrites nothing.
+        # Disabling is always safe, because a disabled job overwrites nothing.
         allow_cached_facts=not on,
         act=tuple(Command(through, ("pvesr", verb, job), COMMAND_SECONDS) for job in jobs),
         done=tuple(partial(check, job=job) for job in jobs),
@@ -122,12 +123,12 @@ def switch_step(
 
 @dataclass(frozen=True, slots=True)
 class Handover:
-    """Whose guests are taken over.
+    """The failed node whose guests are taken over, and the context that all steps of the failover share.
 
     Attributes:
-        since: when the node died, in seconds since the epoch.
-        begun: what tells this failover from an earlier one of the same node.
-        unheard: the members that nobody waits for, although they do not answer.
+        since: the Unix time at which the node failed.
+        begun: distinguishes this failover from an earlier one of the same node.
+        unheard: the unreachable members that the operator has accepted, so that no gate waits for them.
     """
 
     lost: str
@@ -139,33 +140,39 @@ class Handover:
 
     @property
     def key(self) -> str:
-        """What is in the names of all that is done for its guests."""
+        """The suffix of the names of all tasks of this failover."""
         return f"{self.since}{self.begun and '-'}{self.begun}"
 
     def take(self, guests: Sequence[Relocated]) -> Iterator[Command]:
-        """Yield the commands that move the guests' configurations to the nodes that take them.
+        """Yield the commands that move the guests' configurations to their target nodes.
 
-        Whose disks were taken back is moved by the node that has done that: it knows whether it has failed.
+        If a guest's disks were rolled back, its target node runs the move, because that node knows whether the rollback
+        failed.
         """
-        by: dict[str, list[Relocated]] = {}
-        for one in guests:
-            by.setdefault(one.target if one.back else self.through, []).append(one)
-        for number, (node, those) in enumerate(by.items()):
-            # Once any was moved the step has acted, whatever is refused behind that.
-            yield replace(self.move(those), node=node, may_refuse=number == 0)
+        by_node: dict[str, list[Relocated]] = {}
+        for guest in guests:
+            by_node.setdefault(guest.target if guest.back else self.through, []).append(guest)
+        for number, (node, node_guests) in enumerate(by_node.items()):
+            # Only the first command may refuse. Once a guest has moved, the step has acted.
+            yield replace(self.move(node_guests), node=node, may_refuse=number == 0)
 
     def move(self, guests: Sequence[Relocated], *, back: bool = False) -> Command:
-        """Return the command that moves the guests' configurations to the nodes that take them, or back."""
-        words, shown = [], []
-        for one in guests:
-            path = f"{FOLDERS[one.type]}/{one.vmid}.conf"
-            way = (self.pve_names[self.lost], self.pve_names[one.target])
-            way = (way[1], way[0]) if back else way
-            words += [*way, path, f"{one.vmid}-{self.key}{'-home' if back else ''}", "" if back else one.ha]
-            shown.append(f"mv -n {way[0]}/{path} {way[1]}/{path}")
+        """Return the command that moves the guests' configurations to their target nodes, or *back*."""
+        arguments, shown = [], []
+        for guest in guests:
+            path = f"{FOLDERS[guest.type]}/{guest.vmid}.conf"
+            direction = (self.pve_names[self.lost], self.pve_names[guest.target])
+            direction = (direction[1], direction[0]) if back else direction
+            arguments += [
+                *direction,
+                path,
+                f"{guest.vmid}-{self.key}{'-home' if back else ''}",
+                "" if back else guest.ha,
+            ]
+            shown.append(f"mv -n {direction[0]}/{path} {direction[1]}/{path}")
         return Command(
             self.through,
-            ("/bin/sh", "-c", _MOVE, "pvefleet-move", "" if back else self.pve_names[self.lost], *words),
+            ("/bin/sh", "-c", _MOVE, "pvefleet-move", "" if back else self.pve_names[self.lost], *arguments),
             _MOVE_SECONDS * (2 * len(guests) + 1),
             note=f"in /etc/pve/nodes: {'; '.join(shown)}",
             may_refuse=True,
@@ -173,10 +180,10 @@ class Handover:
 
 
 def release_step(released: Sequence[tuple[str, str]], handover: Handover, given_up: Sequence[GivenUp] = ()) -> Step:
-    """Return the step that takes guests from HA, which would not let them be moved or started by hand.
+    """Return the step that releases guests from HA, which would not allow them to be moved or started by hand.
 
-    One that HA does not let go stays where it is. *released* are HA's names for them, each with what HA is to do with
-    it: that is put back where the step is undone. *given_up* are those that HA has in error.
+    A guest that HA does not release stays where it is. *released* holds the service IDs with their requested states,
+    which the undo restores. *given_up* are the resources in the HA state ``error``.
     """
     sids = tuple(sid for sid, _ in released)
     writable = partial(cluster_health.pmxcfs_writable, node=handover.through)
@@ -204,11 +211,11 @@ def release_step(released: Sequence[tuple[str, str]], handover: Handover, given_
 
 
 def back_step(node: str, guests: Sequence[Relocated], handover: Handover) -> Step:
-    """Return the step that takes disks back to the last moment that all of their guest's disks have in common.
+    """Return the step that rolls each guest's disks back to the latest snapshot that all of them share.
 
-    A guest for which that fails is left where it is, and keeps no other.
+    A guest whose rollback fails stays where it is and does not block the others.
     """
-    vmids = tuple(one.vmid for one in guests)
+    vmids = tuple(guest.vmid for guest in guests)
     return Step(
         id=f"back/{node}",
         title=f"roll back the disks of {numbers(guests)} on {node} to their last common snapshot",
@@ -219,7 +226,7 @@ def back_step(node: str, guests: Sequence[Relocated], handover: Handover) -> Ste
             partial(departure.still_away, lost=handover.lost, since=handover.since),
             partial(gates.still_on, node=handover.lost, vmids=vmids),
         ),
-        act=tuple(_roll_back(one, handover) for one in guests),
+        act=tuple(_roll_back(guest, handover) for guest in guests),
         done=(partial(takeover.taken_back, node=node, guests=tuple(guests), lost=handover.lost, key=handover.key),),
         timeout=VIEWS_SECONDS,
     )
@@ -237,8 +244,8 @@ def _roll_back(guest: Relocated, handover: Handover) -> Command:
 
 
 def take_step(guests: Sequence[Relocated], handover: Handover) -> Step:
-    """Return the step that moves the guests' configurations: from then on the other nodes own them."""
-    targets = sorted({one.target for one in guests})
+    """Return the step that moves the guests' configurations, which makes the target nodes their owners."""
+    targets = sorted({guest.target for guest in guests})
     return Step(
         id="take",
         title=f"move the configuration of {numbers(guests)} from {handover.lost} to {', '.join(targets)}",
@@ -260,11 +267,11 @@ def take_step(guests: Sequence[Relocated], handover: Handover) -> Step:
 
 
 def _give_back_step(guests: Sequence[Relocated], handover: Handover) -> Step:
-    """Return the step that gives the configurations back, as long as no guest has written anything on its new node.
+    """Return the step that moves the configurations back, provided that no guest has written on its new node.
 
-    Nor may any of them be about to: a start that was begun goes on, whoever has ended meanwhile.
+    No start may be pending either: a start task continues even if the process that began it has ended.
     """
-    starts = [(one.target, takeover.task_name("start", one, handover.key)) for one in guests if one.start]
+    starts = [(guest.target, takeover.task_name("start", guest, handover.key)) for guest in guests if guest.start]
     return Step(
         id="take/back",
         title=f"move the configuration of {numbers(guests)} back to {handover.lost}",
@@ -276,13 +283,13 @@ def _give_back_step(guests: Sequence[Relocated], handover: Handover) -> Step:
             partial(takeover.untouched, guests=tuple(guests), lost=handover.lost),
         ),
         act=(handover.move(guests, back=True),),
-        done=(partial(gates.still_on, node=handover.lost, vmids=tuple(one.vmid for one in guests)),),
+        done=(partial(gates.still_on, node=handover.lost, vmids=tuple(guest.vmid for guest in guests)),),
         timeout=VIEWS_SECONDS,
     )
 
 
 def unlock_step(guests: Sequence[Relocated], handover: Handover) -> Step:
-    """Return the step that takes off the locks of tasks that died with the node."""
+    """Return the step that removes the locks of tasks that died with the node."""
     return Step(
         id="unlock",
         title=f"remove the stale lock from {numbers(guests)}",
@@ -290,20 +297,20 @@ def unlock_step(guests: Sequence[Relocated], handover: Handover) -> Step:
         gate=(),
         act=tuple(
             attempts.attempt(
-                one.target,
-                takeover.task_name("unlock", one, handover.key),
-                (PROGRAMS[one.type], "unlock", str(one.vmid)),
+                guest.target,
+                takeover.task_name("unlock", guest, handover.key),
+                (PROGRAMS[guest.type], "unlock", str(guest.vmid)),
                 seconds=COMMAND_SECONDS,
             )
-            for one in guests
+            for guest in guests
         ),
         done=tuple(
-            partial(takeover.unlocked_or_failed, guest=one, lost=handover.lost, key=handover.key) for one in guests
+            partial(takeover.unlocked_or_failed, guest=guest, lost=handover.lost, key=handover.key) for guest in guests
         ),
         timeout=VIEWS_SECONDS,
     )
 
 
 def numbers(guests: Sequence[Relocated]) -> str:
-    """Return the guests by their numbers: ``guest 101``, ``guests 101, 100``."""
-    return gates.numbers([one.vmid for one in guests])
+    """Format the guests' VMIDs for a message: ``guest 101`` or ``guests 101, 100``."""
+    return gates.numbers([guest.vmid for guest in guests])
