@@ -43,33 +43,35 @@ READS = frozenset({Section.GUESTS, Section.HA, Section.HOST_KEY, Section.ROOM, *
 
 
 class MigrationMode(StrEnum):
-    """How guests go."""
+    """The kind of migration."""
 
     MIGRATE = "migrate"
-    """Disks that are not there yet are sent whole."""
+    """Disks that the target does not have yet are copied in full."""
     SWITCHOVER = "switchover"
-    """Only where a replication job leads; its copy is brought up to date first."""
+    """Only to the target of a replication job. The replica is updated first."""
     FAILBACK = "failback"
-    """The same, to a node that had them before: its job is off, and its old disks are in the way.
+    """A switchover to a former owner, to which the job is disabled and which still has the guest's old disks.
 
-    Where nobody is named, only those go: others are copied to that node as well, and were never at home there.
+    Unless guests are selected explicitly, only guests with such a disabled job move. Other guests are also replicated
+    to that node, but never ran there.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class Migration:
-    """One guest that goes.
+    """The migration of one guest.
 
     Attributes:
-        running: does it run? Then it does so there as well.
-        job: the replication job that leads there; empty without one.
-        off: is that job disabled?
-        begun: when its last run began, in seconds since the epoch.
-        within: seconds that the next one may take.
-        in_the_way: datasets on the target that keep a migration from it: cloud-init images, which any start makes anew.
-        elsewhere: is it replicated, and to other nodes only? Proxmox VE moves it live from its copies only if forced.
-        tight: where its disks, once they are full, would not fit on the target, a clause; empty where they do.
-        ha: what HA calls it, where HA is told to move it; else empty.
+        running: the guest is running, and will also run on the target.
+        job: the replication job to the target; empty if there is none.
+        off: that job is disabled.
+        begun: the Unix time at which the job's last run began.
+        within: the timeout for its next run, in seconds.
+        in_the_way: cloud-init images on the target that would block the migration. Every start regenerates them.
+        elsewhere: the guest is replicated, but only to other nodes. Proxmox VE then live-migrates it only with
+            ``--force``.
+        tight: a clause that says which storage on the target is too small if the disks fill up; empty if they fit.
+        ha: the HA service ID if HA is asked to move the guest; otherwise empty.
         unverified: a source of the target was not read. Such a plan runs only after the operator has accepted that.
         shutdown_timeout: seconds that a running container gets to shut down.
     """
@@ -94,16 +96,16 @@ class Migration:
 
 @dataclass(frozen=True, slots=True)
 class Destination:
-    """A node that is to take guests, and what is looked at for each.
+    """A node that is to receive guests, with the data needed to check each guest against it.
 
     Attributes:
-        place: None where the node was not read.
-        view: the replication jobs; None where nobody gave them.
-        jobs: those that lead there, by guest.
-        free: bytes that are left on each storage that works there, as far as nobody was counted in.
-        accepted: risks that are taken, ``CODE:SUBJECT`` each.
+        place: None if the node was not read.
+        view: the replication jobs; None if no quorate node reported them.
+        jobs: the jobs to this node, by guest.
+        free: the bytes that remain on each active storage after the guests that are already planned.
+        accepted: the accepted risks, each as ``CODE:SUBJECT``.
         replicated: the guests that have a replication job to any node.
-        last_writes: what nothing but these keeps from going there, by guest.
+        last_writes: by guest, the finding that the node has unreplicated data that a migration would overwrite.
     """
 
     facts: ClusterFacts = field(repr=False)
@@ -128,7 +130,7 @@ class Destination:
         return Fit.of(_reasons(self, guest, self.jobs.get(guest.vmid), by_ha=by_ha, live=live))
 
     def take(self, guest: Guest) -> None:
-        """Count in a guest that nothing hinders: less is left for the next."""
+        """Reserve capacity for a guest that has no obstacles, so that less remains for the next guest."""
         assert self.place is not None
         wanted = _needs(self, guest)
         if _missing_disks(self, guest):
@@ -143,7 +145,7 @@ class Destination:
         return None
 
     def migration(self, guest: Guest, *, unverified: bool = False) -> Migration:
-        """Return how a guest goes there that nothing hinders."""
+        """Return the migration of a guest that has no obstacles."""
         assert self.view is not None
         job = self.jobs.get(guest.vmid)
         place = JobPlace(job.id if job else f"{guest.vmid}-0", guest.node, self.to)
@@ -169,7 +171,7 @@ class Destination:
 def destination(
     facts: ClusterFacts, to: str, mode: MigrationMode, *, only_off: bool = False, accepted: Collection[str] = ()
 ) -> Destination:
-    """Return the node *to* as one that takes guests. *only_off*: of the jobs that lead there, those that are off."""
+    """Return the node *to* as a migration target. With *only_off*, consider only the disabled jobs to that node."""
     view = view_of_record(facts)
     jobs_by_target, replicated = _jobs(facts)
     jobs = jobs_by_target.get(to, {})
@@ -205,16 +207,16 @@ def _reasons(
     seen: Destination, guest: Guest, job: ReplicationJob | None, *, by_ha: bool, live: bool
 ) -> Iterator[Obstacle | Doubt]:
     """Yield the answer of :func:`can_migrate`, and what only a plan knows: locks, capacity and the state of pools."""
-    there, wanted = seen.place, needs_of(seen.facts, guest)
-    if there is None:
+    target, wanted = seen.place, needs_of(seen.facts, guest)
+    if target is None:
         yield Doubt(seen.to, "the node status", essential=True)
     elif isinstance(wanted, Doubt):
         yield wanted
     elif seen.view is None or seen.storages is None:
         yield Doubt(seen.to, "replication.cfg" if seen.view is None else "storage.cfg", essential=True)
     elif missing := _missing_disks(seen, guest):
-        yield from map(Obstacle, _without_disks(seen, guest, there, missing))
-        yield from can_start(wanted, there).reasons
+        yield from map(Obstacle, _without_disks(seen, guest, target, missing))
+        yield from can_start(wanted, target).reasons
     elif guest.state is GuestState.UNKNOWN:
         yield Doubt(guest.node, "the state of the guests", essential=True)
     else:
@@ -222,42 +224,44 @@ def _reasons(
         if seen.ha.resources is None:
             yield Doubt(guest.node, "the HA resources", essential=True)
         elif not by_ha and under_ha(guest, seen.ha)[0]:
-            command = f"{PROGRAM} ha.migrate {guest.vmid} {there.name}"
+            command = f"{PROGRAM} ha.migrate {guest.vmid} {target.name}"
             yield Obstacle(f"the guest is an HA resource and must be migrated by HA: {command}")
         if wanted.lock:
             yield Obstacle(f"the guest is locked ({wanted.lock})")
-        yield from can_migrate(seen.facts, guest, there.name, live=live, by_ha=by_ha).reasons
+        yield from can_migrate(seen.facts, guest, target.name, live=live, by_ha=by_ha).reasons
         source = seen.pools.get(guest.node)
-        if there.pool is not None and source is not None:
-            sent = sent_by_zfs(migrating_guest(seen.facts, guest, there.name, live=live and running), seen.storages)
-            if why := unsendable(sent, (guest.node, source), (there.name, there.pool)):
+        if target.pool is not None and source is not None:
+            sent = sent_by_zfs(migrating_guest(seen.facts, guest, target.name, live=live and running), seen.storages)
+            if why := unsendable(sent, (guest.node, source), (target.name, target.pool)):
                 yield Obstacle(why)
         elif wanted.disks or job:
             # A migration runs the replication job, which could overwrite unreplicated data on the target.
-            yield Doubt(there.name if there.pool is None else guest.node, "the ZFS volumes", essential=job is not None)
-        if crowded := there.crowded(wanted, start=running, source=source):
-            yield Obstacle(f"not enough capacity on {there.name}: {crowded}")
+            yield Doubt(
+                target.name if target.pool is None else guest.node, "the ZFS volumes", essential=job is not None
+            )
+        if crowded := target.crowded(wanted, start=running, source=source):
+            yield Obstacle(f"not enough capacity on {target.name}: {crowded}")
         if seen.mode is not MigrationMode.MIGRATE and (wanted.disks or wanted.bound) and job is None:
-            yield Obstacle(f"the guest has no replication job to {there.name}")
+            yield Obstacle(f"the guest has no replication job to {target.name}")
         if job and job.remove_job:
             yield Obstacle(f"replication job {job.id} is being removed")
-        if job and there.pool is not None and source is not None:
+        if job and target.pool is not None and source is not None:
             yield from map(Obstacle, _overwritten(seen, guest, job))
 
 
 def _overwritten(seen: Destination, guest: Guest, job: ReplicationJob) -> Iterator[str]:
-    """Yield that a copy to the target would take away what only that has: a migration runs the job that leads there."""
+    """Yield an obstacle if the migration, which runs the job to the target, would overwrite data only that node has."""
     found = next(overwritten(seen.facts, WantedCopy(job.id, guest.node, seen.to)), None)
     if found is None:
         return
     if found.code == LAST_COPY_WOULD_GO:
-        # The guest's last data, maybe: nobody may give that up.
+        # This may be the last copy of the guest's data, so the risk cannot be accepted.
         yield found.message
         return
     message, evidence = f"{seen.to} has unreplicated data of guest {guest.vmid}", found.evidence
-    one = WRITES_NOBODY_ELSE_HAS.finding(str(guest.vmid), message, evidence or (found.message,), node=seen.to)
-    seen.last_writes[guest.vmid] = one
-    if f"{one.code}:{one.subject}" not in seen.accepted:
+    finding = WRITES_NOBODY_ELSE_HAS.finding(str(guest.vmid), message, evidence or (found.message,), node=seen.to)
+    seen.last_writes[guest.vmid] = finding
+    if f"{finding.code}:{finding.subject}" not in seen.accepted:
         yield f"the migration would overwrite the guest's unreplicated data on {seen.to}"
 
 
@@ -268,7 +272,7 @@ def _needs(seen: Destination, guest: Guest) -> Needs:
 
 
 def _missing_disks(seen: Destination, guest: Guest) -> tuple[str, ...]:
-    """Return the disks of the guest that its own node was seen not to have."""
+    """Return the guest's disks that are known to be missing on its own node."""
     pool = seen.pools.get(guest.node)
     if pool is None or guest.conf is None or seen.storages is None:
         return ()
@@ -276,7 +280,7 @@ def _missing_disks(seen: Destination, guest: Guest) -> tuple[str, ...]:
 
 
 def _without_disks(seen: Destination, guest: Guest, there: TargetNode, missing: tuple[str, ...]) -> Iterator[str]:
-    """Yield why a guest whose disks are not on its node cannot go on from its copy on the node that is to take it."""
+    """Yield why a guest whose node has lost its disks cannot be recovered from its replica on the target."""
     wanted = _needs(seen, guest)
     if seen.mode is not MigrationMode.SWITCHOVER:
         copies = ((copy_of(wanted.disks, pool).moment or 0, name) for name, pool in seen.pools.items() if pool)
@@ -296,8 +300,12 @@ def _without_disks(seen: Destination, guest: Guest, there: TargetNode, missing: 
 
 
 def _images(guest: Guest, there: TargetNode | None, storages: Mapping[str, Storage]) -> tuple[str, ...]:
-    """Return the guest's cloud-init images that are on the target already; they are never replicated."""
+    """Return the guest's cloud-init images that already exist on the target. They are never replicated."""
     volumes = [value.partition(",")[0] for _, value in (guest.conf.options if guest.conf else ())]
     image = f":vm-{guest.vmid}-cloudinit"
-    images = [dataset_of(one, storages) for one in volumes if one.endswith(image) and one.partition(":")[0] in storages]
+    images = [
+        dataset_of(volume, storages)
+        for volume in volumes
+        if volume.endswith(image) and volume.partition(":")[0] in storages
+    ]
     return tuple(name for name in images if there and there.pool and name in there.pool.datasets)

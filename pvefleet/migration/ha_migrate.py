@@ -1,4 +1,4 @@
-"""``ha.migrate`` and ``ha.relocate``: HA moves a guest that it looks after, and those that a rule keeps with it."""
+"""``ha.migrate`` and ``ha.relocate``: have HA move an HA guest, and the guests that a rule keeps with it."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _WHILE_OFF = (
 
 @dataclass(frozen=True, slots=True)
 class _MoveGuest(Procedure[Premise]):
-    """One guest goes to another node; *guest* is its number, its name, or what HA calls it."""
+    """Move one guest to another node. *guest* is its VMID, its name or its HA service ID."""
 
     reads: ClassVar[frozenset[Section]] = READS
     premise_type: ClassVar[type[Premise]] = Premise
@@ -38,7 +38,6 @@ class _MoveGuest(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"{self.verb} guest {self.guest} to {self.node}"
 
     @property
@@ -46,25 +45,24 @@ class _MoveGuest(Procedure[Premise]):
         return MoveOrder(self.verb, self.guest, self.node)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what HA has against it, and what it does not look at: disks, devices, room."""
+        """Yield HA's own objections, and the obstacles that HA does not check: disks, devices and capacity."""
         yield from self._order.findings(facts)
         yield from ssh_trust.strangers(facts, {self.node})
-        there, movers = destination(facts, self.node, MigrationMode.MIGRATE), self._order.movers(facts)
+        target, movers = destination(facts, self.node, MigrationMode.MIGRATE), self._order.movers(facts)
         for guest in guest_inventory(facts).guests:
             if sid(guest) not in movers or guest.node == self.node:
                 continue
-            fit = there.fit(guest, by_ha=True, live=self.verb == MIGRATE)
+            fit = target.fit(guest, by_ha=True, live=self.verb == MIGRATE)
             if fit.may_try:
-                there.take(guest)
+                target.take(guest)
             if not fit.why:
                 continue
-            fix = _WHILE_OFF if fit.obstacles and not there.fit(guest, by_ha=True, live=False).why else ""
+            fix = _WHILE_OFF if fit.obstacles and not target.fit(guest, by_ha=True, live=False).why else ""
             verdict = "cannot be moved" if fit.obstacles else "may fail to move"
             message, names = f"{sid(guest)} {verdict} to {self.node}: {fit.why}", {"node": guest.node, "to": self.node}
             yield MIGRATION_WOULD_FAIL.finding(sid(guest), message, (), fix=fix, guest=self.guest, **names)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return where the guest is, and who is told."""
         return self._order.premise(facts)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
@@ -79,7 +77,7 @@ class _MoveGuest(Procedure[Premise]):
         return lines or impact_line("no downtime (already stopped)", guests)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the one step; none where the guest is there already."""
+        """Yield the single step, or nothing if the guest is already on the node."""
         return self._order.lanes(premise)
 
 

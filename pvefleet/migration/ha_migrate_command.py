@@ -1,4 +1,4 @@
-"""``ha.migrate`` and ``ha.relocate``: which node an operator means."""
+"""``ha.migrate`` and ``ha.relocate``: resolve the target node that the operator has named."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pvefleet.fleet.fleet import Fleet
 
 
 def target(fleet: Fleet, name: str) -> str:
-    """Return the name in hosts.toml of the node that takes a guest."""
+    """Return the hosts.toml name of the target node."""
     names, key = [entry.name for entry in fleet.entries], key_of(name, fleet.entries)
     if key not in names:
         raise UsageError(f"node {name} is not listed for this cluster in hosts.toml", hint=hint_at(name, names))

@@ -1,7 +1,7 @@
-"""``guest.migrate``, ``switchover`` and ``failback``: guests go to another node that works, and lose nothing.
+"""``guest.migrate``, ``guest.switchover`` and ``guest.failback``: move guests between running nodes.
 
-Proxmox VE's own migration moves them. What makes a switchover short is that the copy is brought up to date before; what
-makes a failback safe is that nothing overwrites the returned node's last writes unless that was said.
+Proxmox VE's own migration moves the guests, without data loss. A switchover is short because the replica is updated
+first. A failback is safe because unreplicated data on the returned node is overwritten only if that was accepted.
 """
 
 from __future__ import annotations
@@ -43,42 +43,42 @@ from pvefleet.replication.replication_run import run_step
 from pvefleet.replication.replication_steps import COMMAND_SECONDS, COPY_READS, WITHIN, enable_step
 
 _LIMITS = Limits(node=2)
-"""So many guests leave a node side by side: more only share its network."""
+"""How many guests leave a node at the same time. More would only share its network bandwidth."""
 _AHEAD = 16
-"""So many more may have been looked at before their turn comes."""
+"""How many more guests may pass their gates and wait in the node's queue."""
 
 
 def continued(one: FromCopy) -> GuestMove:
-    """Return what becomes of a guest that goes on from its copy: what came after that is lost with its disks."""
+    """Return the row for a guest that is recovered from its replica. Later writes were lost with its disks."""
     guest = one.guest
     note = f"recovered from its replica because its disks are missing on {one.source}"
     return GuestMove(guest.vmid, guest.name, one.source, guest.target, None, None, guest.start, note, ())
 
 
 def row_of(guest: Migration) -> GuestMove:
-    """Return what becomes of a guest that goes: nothing is lost."""
-    # A disk that is sent whole has no snapshot in common with the copies that there are.
+    """Return the row for a guest that is migrated, which loses no data."""
+    # A disk that is copied in full has no snapshot in common with the existing replicas.
     resync = f"the guest's replicas may need a full resync afterwards: {PROGRAM} replication.status"
-    anew = resync if guest.elsewhere else ""
-    note = "; ".join(one for one in (anew, guest.tight) if one)
+    resync_note = resync if guest.elsewhere else ""
+    note = "; ".join(part for part in (resync_note, guest.tight) if part)
     how = "while off" if not guest.running else "short stop" if guest.type == "lxc" else "live"
     return GuestMove(guest.vmid, guest.name, guest.source, guest.target, None, 0, guest.running, note, (), how=how)
 
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on.
+    """The facts that a migration plan depends on.
 
     Attributes:
-        target: what the cluster calls the node that takes the guests.
-        trips: the guests that are migrated; journals have this name for them.
-        from_copies: those that go on from their copies, as their own node does not have their disks.
-        names: what the cluster calls the nodes of these.
-        orders: what HA is told, for those of *trips* that it moves.
-        going: the guests that go where there is room, as no node was named.
-        spread: how they go. Which node takes one may change with every look: it is no reason to think again.
-        takers: what the cluster calls the nodes that take them.
-        spread_orders: what HA is told, for those of *spread* that it moves.
+        target: the cluster's name of the target node.
+        trips: the migrations to the named target. Journals use this field name.
+        from_copies: the guests that are recovered from a replica because their node has lost their disks.
+        names: the cluster's names of those guests' nodes.
+        orders: the requests to HA, for the guests of *trips* that HA moves.
+        going: the guests that move to any node with capacity, because no target was named.
+        spread: their migrations. The chosen node may change with every poll, which does not invalidate the plan.
+        takers: the cluster's names of their target nodes.
+        spread_orders: the requests to HA, for the guests of *spread* that HA moves.
     """
 
     target: str
@@ -97,15 +97,15 @@ def _replica_ids(premise: Premise) -> str:
 
 
 def _meant(premise: Premise) -> list[str]:
-    """Return the guests that go, as an operator knows them."""
-    going = [(one.type, one.vmid) for one in (*premise.trips, *premise.spread)]
-    going += [(one.guest.type, one.guest.vmid) for one in premise.from_copies]
+    """Return the labels of the guests that move, such as ``VM 100``."""
+    going = [(migration.type, migration.vmid) for migration in (*premise.trips, *premise.spread)]
+    going += [(recovery.guest.type, recovery.guest.vmid) for recovery in premise.from_copies]
     return [f"{WORDS[kind]} {vmid}" for kind, vmid in going]
 
 
 @dataclass(frozen=True, slots=True)
 class _Migrating(Procedure[Premise]):
-    """What the three have in common: the node that takes the guests, and the selector."""
+    """The base of the three migration procedures. *to* is the target node, and *guests* is the selector."""
 
     reads: ClassVar[frozenset[Section]] = frozenset(
         {Section.GUESTS, Section.HA, Section.HOST_KEY, Section.ROOM, *COPY_READS, *guest_lanes.READS}
@@ -118,7 +118,7 @@ class _Migrating(Procedure[Premise]):
     action: ClassVar[str]
     """The template of the summary, with ``{guests}`` and ``{to}``."""
     nobody: ClassVar[str] = "all selected guests are already on {to}"
-    """Why nobody goes, where nothing keeps anybody."""
+    """The reason for having nothing to do, if no guest moves and no guest is blocked."""
 
     to: str
     guests: str
@@ -134,23 +134,24 @@ class _Migrating(Procedure[Premise]):
         return self.action.format(guests=named(_meant(premise), "guest"), to=self.to or "other nodes")
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what keeps single guests, and may be accepted."""
         plan = self._plan(facts)
         yield from plan.findings
         yield from ssh_trust.strangers(facts, {guest.target for guest in plan.migrations})
-        yield from dict.fromkeys(one for order in _orders(plan) for one in order.findings(facts))
+        yield from dict.fromkeys(finding for order in _orders(plan) for finding in order.findings(facts))
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
-        """Return what becomes of each guest, for the plan."""
         plan, now = self._plan(facts), replication_view(facts, membership(facts)).clock
         return (
             *map(self._row, plan.migrations),
-            *(replace(continued(one), copy_age=int(now - (one.guest.moment or 0))) for one in plan.from_copies),
-            *(GuestMove(one.vmid, one.name, "", "", None, None, False, one.why, ()) for one in plan.staying),
+            *(
+                replace(continued(recovery), copy_age=int(now - (recovery.guest.moment or 0)))
+                for recovery in plan.from_copies
+            ),
+            *(GuestMove(guest.vmid, guest.name, "", "", None, None, False, guest.why, ()) for guest in plan.staying),
         )
 
     def confirmation_text(self, premise: Premise) -> str:
-        """Return what has to be typed where guests go on from a copy: what came after it does not come back."""
+        """Return the text to type if guests are recovered from replicas, because later writes are lost."""
         return f"recover {_replica_ids(premise)} from replica" if premise.from_copies else ""
 
     def alternative_confirmations(self, premise: Premise) -> tuple[str, ...]:
@@ -170,7 +171,6 @@ class _Migrating(Procedure[Premise]):
         return lines or impact_line("no downtime (already stopped)", migrations)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return who goes."""
         plan = self._plan(facts)
         plan.require_complete()
         where = self.to or "another node"
@@ -179,18 +179,18 @@ class _Migrating(Procedure[Premise]):
                 raise Refused(f"none of the selected guests can be migrated to {where}", hint=f"{PROGRAM} guest.list")
             raise NothingToDo(self.nobody.format(to=self.to))
         pve_names = {node.name: node.pve_name for node in facts.nodes}
-        names = {one.source: pve_names[one.source] for one in plan.from_copies}
+        names = {recovery.source: pve_names[recovery.source] for recovery in plan.from_copies}
         orders: dict[str, move_order.Premise] = {}
-        for order in (one.premise(facts) for one in _orders(plan)):
-            # Who is kept together goes by one order.
+        for order in (request.premise(facts) for request in _orders(plan)):
+            # One request moves all guests that a rule keeps together.
             if not any(order.sid in other.along for other in orders.values()):
                 orders[order.sid] = order
-        told = tuple(orders.values())
+        ha_orders = tuple(orders.values())
         if not self.to:
-            takers = {one.target: pve_names[one.target] for one in plan.migrations}
-            going = tuple(one.vmid for one in plan.migrations)
-            return Premise("", (), going=going, spread=plan.migrations, takers=takers, spread_orders=told)
-        return Premise(pve_names[self.to], plan.migrations, plan.from_copies, names, told)
+            takers = {migration.target: pve_names[migration.target] for migration in plan.migrations}
+            going = tuple(migration.vmid for migration in plan.migrations)
+            return Premise("", (), going=going, spread=plan.migrations, takers=takers, spread_orders=ha_orders)
+        return Premise(pve_names[self.to], plan.migrations, plan.from_copies, names, ha_orders)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a lane for each guest, then verify all guests: a guest can die while other guests still migrate."""
@@ -204,43 +204,44 @@ class _Migrating(Procedure[Premise]):
             yield Lane(guest_state.verification_step(promises), final=True)
 
     def _guest_lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield a lane for each guest: one that fails keeps no other."""
+        """Yield a lane for each guest, so that a failed guest does not block the others."""
         going = (*premise.trips, *premise.spread)
-        targets = {one.ha: one.target for one in going}
+        targets = {migration.ha: migration.target for migration in going}
         for order in (*premise.orders, *premise.spread_orders):
             yield from MoveOrder(MIGRATE, order.sid, targets[order.sid]).lanes(order)
-        for guest in (one for one in going if not one.ha):
+        for guest in (migration for migration in going if not migration.ha):
             place = PlacedGuest(guest.vmid, guest.type, guest.source)
             target = premise.takers.get(guest.target, premise.target)
             steps = (*self._before(guest), self._move(guest, place, target))
             yield place.lane(tuple(_unused(guest, step) for step in steps), _LIMITS, ahead=_AHEAD)
-        for one in premise.from_copies:
-            place = PlacedGuest(one.guest.vmid, one.guest.type, one.guest.target)
-            steps = tuple(from_copy.steps(one, (premise.names[one.source], premise.target), most=_LIMITS.node))
+        for recovery in premise.from_copies:
+            place = PlacedGuest(recovery.guest.vmid, recovery.guest.type, recovery.guest.target)
+            steps = tuple(
+                from_copy.steps(recovery, (premise.names[recovery.source], premise.target), most=_LIMITS.node)
+            )
             yield place.lane(steps, _LIMITS, ahead=_AHEAD)
 
     def moved(self, premise: Premise) -> tuple[GuestMove, ...]:
-        """Return where the guests are, once it is through."""
         return (*map(self._row, (*premise.trips, *premise.spread)), *map(continued, premise.from_copies))
 
     def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
-        """Return what is left to do for guests that went on from a copy."""
+        """Return what remains to be done for guests that were recovered from a replica."""
         return tuple(
-            f"replication job {job} stays disabled; when no data of guest {one.guest.vmid} on {one.source} is needed "
-            f"any more, enable the job: {PROGRAM} replication.enable {job}"
-            for one in premise.from_copies
-            for job in one.stopped
+            f"replication job {job} stays disabled; when no data of guest {recovery.guest.vmid} on "
+            f"{recovery.source} is needed any more, enable the job: {PROGRAM} replication.enable {job}"
+            for recovery in premise.from_copies
+            for job in recovery.stopped
         )
 
     def _plan(self, facts: ClusterFacts) -> MigrationPlan:
         return migration_plan(facts, self.guests, self.to, self.mode, self.accepted)
 
     def _row(self, guest: Migration) -> GuestMove:
-        """Return what becomes of a guest that goes. Beside copies it is told what is lost, not how it goes."""
+        """Return the row for a migrated guest. Switchover and failback show the data loss, and not the method."""
         return replace(row_of(guest), how="")
 
     def _before(self, guest: Migration) -> Iterator[Step]:
-        """Yield what clears the way, and makes the copy on the target new where a job leads there."""
+        """Yield the steps before the move: remove blocking images, and update the replica on the target."""
         if guest.in_the_way:
             yield _clear_step(guest)
         if not guest.job or self.mode is MigrationMode.MIGRATE:
@@ -250,7 +251,7 @@ class _Migrating(Procedure[Premise]):
         yield run_step(JobPlace(guest.job, guest.source, guest.target), since=guest.begun, within=guest.within)
 
     def _nothing_lost(self, guest: Migration) -> tuple[Check, ...]:
-        """Return what keeps the target's last writes: a migration runs the job that leads there, disabled or not."""
+        """Return the gates that protect unreplicated data on the target. A migration runs even a disabled job."""
         if not guest.job:
             return ()
         if f"{WRITES_NOBODY_ELSE_HAS}:{guest.vmid}" in self.accepted:
@@ -293,14 +294,14 @@ def _promise(guest: Migration) -> GuestPromise:
 
 
 def _orders(plan: MigrationPlan) -> tuple[MoveOrder, ...]:
-    """Return what HA is told to do."""
-    return tuple(MoveOrder(MIGRATE, one.ha, one.target) for one in plan.migrations if one.ha)
+    """Return the migration requests for HA."""
+    return tuple(MoveOrder(MIGRATE, migration.ha, migration.target) for migration in plan.migrations if migration.ha)
 
 
 def _unused(guest: Migration, step: Step) -> Step:
-    """Return the step, which writes to the guest's disks on its target, for where no ghost of it runs there."""
-    ghost = partial(gates.does_not_run, node=guest.target, vmid=guest.vmid)
-    return replace(step, gate=(*step.gate, ghost), gate_reads=step.gate_reads | {Section.GUESTS})
+    """Add the gate that the guest is not running on its target, because the step writes to its disks there."""
+    not_running = partial(gates.does_not_run, node=guest.target, vmid=guest.vmid)
+    return replace(step, gate=(*step.gate, not_running), gate_reads=step.gate_reads | {Section.GUESTS})
 
 
 def _clear_step(guest: Migration) -> Step:
@@ -317,9 +318,9 @@ def _clear_step(guest: Migration) -> Step:
 
 @dataclass(frozen=True, slots=True)
 class Migrate(_Migrating):
-    """Migrate guests, with or without a copy on the target; to wherever there is room where no node is named.
+    """Migrate guests, with or without a replica on the target. Without a target, use any node with capacity.
 
-    Nobody goes while one that was named cannot.
+    No guest is migrated if a guest that was named explicitly cannot be migrated.
     """
 
     name: ClassVar[str] = "guest.migrate"
@@ -337,7 +338,7 @@ class Migrate(_Migrating):
 
 @dataclass(frozen=True, slots=True)
 class Switchover(_Migrating):
-    """Migrate guests to where their copies are, after these were brought up to date."""
+    """Migrate guests to the node that has their replicas, after updating the replicas."""
 
     name: ClassVar[str] = "guest.switchover"
     depends_on: ClassVar[tuple[str, ...]] = ("replication.states",)
@@ -347,7 +348,7 @@ class Switchover(_Migrating):
 
 @dataclass(frozen=True, slots=True)
 class Failback(_Migrating):
-    """Bring guests home to a node that has returned."""
+    """Migrate guests back to a node that has returned."""
 
     name: ClassVar[str] = "guest.failback"
     depends_on: ClassVar[tuple[str, ...]] = ("replication.states",)
@@ -360,5 +361,4 @@ class Failback(_Migrating):
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} replication.status"

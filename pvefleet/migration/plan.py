@@ -1,4 +1,4 @@
-"""Guests that leave a node which works, or come home to one: who can go, and by which replication job."""
+"""Plan a migration or failback: which guests can move to which node, and with which replication job."""
 
 from __future__ import annotations
 
@@ -24,10 +24,11 @@ from pvefleet.migration.destination import Destination, Migration, MigrationMode
 
 @dataclass(frozen=True, slots=True)
 class MigrationPlan:
-    """Who goes, who stays, and who goes on from a copy, as their own node does not have their disks; by number.
+    """The guests that migrate, that stay, and that are recovered from a replica, each sorted by VMID.
 
     Attributes:
-        last_writes: what guests wrote last where they would go, and nobody else has: a finding each, accepted or not.
+        from_copies: the guests that are recovered from a replica because their node has lost their disks.
+        last_writes: one finding for each guest with unreplicated data on the target, whether accepted or not.
         doubts: the unread sources on which the choice of a target depends, by guest ID.
         left_behind: the staying guests for which the command must fail: the operator has named them, or it is unknown
             whether they can move.
@@ -66,12 +67,12 @@ def migration_plan(
     *,
     with_ha: bool = False,
 ) -> MigrationPlan:
-    """Return who can go to the node *to*, or without one to any other; guests that are there already are none of this.
+    """Plan the migration to the node *to*, or to any other node if it is empty. Guests already on *to* are skipped.
 
     Args:
-        facts: with GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS and ROOM.
-        accepted: risks that are taken, ``CODE:SUBJECT`` each.
-        with_ha: may HA be told to move those that it looks after?
+        facts: must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS and ROOM.
+        accepted: the accepted risks, each as ``CODE:SUBJECT``.
+        with_ha: HA may be asked to move HA guests.
     """
     inventory = guest_inventory(facts)
     if not inventory.known:
@@ -89,7 +90,9 @@ def migration_plan(
         frozenset(term.strip() for term in selector.split(",")),
         {node.name for node in facts.responding_nodes},
     )
-    for guest in heaviest_first(one for one in inventory.guests if one.vmid in chosen and one.node != to):
+    for guest in heaviest_first(
+        candidate for candidate in inventory.guests if candidate.vmid in chosen and candidate.node != to
+    ):
         if only_off and not any(guest.vmid in node.jobs for node in nodes):
             continue
         by_ha = with_ha and takes_orders(facts).met and carries_out(facts, sid=sid(guest)).met
@@ -108,9 +111,9 @@ def migration_plan(
         else:
             migrations.append(replace(settled.result, ha=sid(guest)) if by_ha else settled.result)
     return MigrationPlan(
-        tuple(sorted(migrations, key=lambda one: one.vmid)),
-        tuple(sorted(staying, key=lambda one: one.vmid)),
-        tuple(sorted(from_copies, key=lambda one: one.guest.vmid)),
+        tuple(sorted(migrations, key=lambda migration: migration.vmid)),
+        tuple(sorted(staying, key=lambda guest: guest.vmid)),
+        tuple(sorted(from_copies, key=lambda recovery: recovery.guest.vmid)),
         tuple(found for node in nodes if to for _, found in sorted(node.last_writes.items())),
         doubts,
         tuple(sorted(left_behind, key=lambda guest: guest.vmid)),
@@ -136,24 +139,24 @@ def open_doubts(fits: Iterable[Fit]) -> tuple[Doubt, ...]:
 
 
 def _by_rules(facts: ClusterFacts, guest: Guest, nodes: Iterable[Destination], planned: Iterable[Migration]) -> Settled:
-    """Settle a guest of HA's on one of the nodes that its rules leave, with those counted in that go already."""
-    orders = {one.ha: one.target for one in planned if one.ha}
-    others = [one for one in nodes if one.to != guest.node]
-    against = [MoveOrder(MIGRATE, sid(guest), one.to).objection(facts, orders) for one in others]
-    left = [one for one, why in zip(others, against, strict=True) if not why]
-    return Settled(against[0]) if others and not left else settle(guest, left, by_ha=True)
+    """Place an HA guest on a node that its rules allow, taking the already *planned* migrations into account."""
+    orders = {migration.ha: migration.target for migration in planned if migration.ha}
+    others = [node for node in nodes if node.to != guest.node]
+    objections = [MoveOrder(MIGRATE, sid(guest), node.to).objection(facts, orders) for node in others]
+    allowed = [node for node, why in zip(others, objections, strict=True) if not why]
+    return Settled(objections[0]) if others and not allowed else settle(guest, allowed, by_ha=True)
 
 
 def heaviest_first(guests: Iterable[Guest]) -> list[Guest]:
-    """Return guests in the order in which they are placed: small ones find room that large ones have left."""
-    return sorted(guests, key=lambda one: -(memory_mib(one.conf) or 0) if one.conf else 0)
+    """Sort guests by descending memory, so that small guests fill the capacity that large ones leave."""
+    return sorted(guests, key=lambda guest: -(memory_mib(guest.conf) or 0) if guest.conf else 0)
 
 
 def settle(guest: Guest, nodes: Iterable[Destination], *, by_ha: bool = False) -> Settled:
-    """Return how a guest goes, to the node that has its copy, else to the one with most room; or why it stays.
+    """Place a guest on a node that has its replica, else on the node with most free memory, or say why it stays.
 
-    A node that is known to fit is preferred to a node with an unread source.
-    One that goes is counted in: less is left there for the next. *by_ha*: does HA move it?
+    A node that is known to fit is preferred to a node with an unread source. The guest's capacity is reserved on the
+    chosen node. *by_ha* means that HA moves the guest.
     """
     fits = [(node, node.fit(guest, by_ha=by_ha)) for node in nodes if node.to != guest.node]
     doubts = open_doubts(fit for _, fit in fits)

@@ -1,4 +1,4 @@
-"""What is left on a node's storages for the disks that migrations send whole."""
+"""The free space on a node's storages for the disks that a migration copies in full."""
 
 from __future__ import annotations
 
@@ -13,14 +13,17 @@ GIB = 2**30
 
 
 def free_space(facts: ClusterFacts, node: str) -> dict[str, int]:
-    """Return how many bytes are left on each storage that works on a node."""
-    room = next((one.room for one in facts.responding_nodes if one.name == node), None)
+    """Return the free bytes of each active storage of *node*."""
+    room = next((member.room for member in facts.responding_nodes if member.name == node), None)
     found = room.storages.value if room else None
-    return {one.name: one.available * 1024 for one in found or () if one.status == "active"}
+    return {storage.name: storage.available * 1024 for storage in found or () if storage.status == "active"}
 
 
 def tight(guest: Guest, storages: Mapping[str, Storage], free: dict[str, int], to: str) -> str:
-    """Return where a guest's disks on files or LVM would not fit, and count them in. Most are not full."""
+    """Subtract a guest's file and LVM disks from *free*, and return a warning if they would not fit when full.
+
+    This is only a warning, because most disks are not full.
+    """
     found = ""
     for name, size in sent_whole(guest.conf, storages) if guest.conf else ():
         if name in free:
