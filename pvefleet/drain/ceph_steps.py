@@ -1,16 +1,16 @@
-"""Ceph around nodes that go down on purpose: ``noout`` first, the checks before each, and ``noout`` off at the end.
+"""Ceph during a planned node outage: set ``noout`` first, check before each node, and unset ``noout`` last.
 
-How a procedure uses it::
+Usage in a procedure::
 
     reads = … | ceph_steps.READS                         # findings and premise
     yield from ceph_steps.findings(facts, nodes)         # in findings
     Premise(…, ceph=ceph_steps.before(facts, nodes))     # a field ``ceph: CephBefore | None = None``
     ceph_steps.around(steps, premise.ceph, by=…)         # in lanes; or noout_step and release_step by themselves
     gate=(…, *ceph_steps.may_go(node)), gate_reads=ceph_steps.READS            # of the step that takes a node down
-    settled=(…, *ceph_steps.back(premise.ceph)), reads=… | ceph_steps.BACK_READS   # of the step that sees it return
-    yield from ceph_steps.recovery(premise.ceph, node, boots)                  # after it, before the next one's turn
+    settled=(…, *ceph_steps.back(premise.ceph)), reads=… | ceph_steps.BACK_READS   # of the step that awaits its return
+    yield from ceph_steps.recovery(premise.ceph, node, boots)                  # before the next node's turn
 
-Whose ``noout`` it is, Ceph itself keeps: a flag that somebody else has set is never taken back, whenever that was.
+The owner of ``noout`` is recorded in Ceph itself. A flag that someone else has set, at any time, is never unset.
 """
 
 from __future__ import annotations
@@ -30,26 +30,27 @@ from pvefleet.findings.ceph import CEPH_NEEDS_NODE
 from pvefleet.findings.drain import NODE_HAS_CEPH
 
 BACK_READS = frozenset({Section.CEPH})
-"""What the steps here look at, and the checks that wait for Ceph to be well again."""
+"""The sections that these steps read, as do the checks that wait for Ceph to be healthy again."""
 READS = BACK_READS | {Section.CEPH_STOP}
-"""What findings look at, and the checks of :func:`may_go`."""
+"""The sections that the findings and the checks of :func:`may_go` read."""
 
 _SECONDS = 30.0
 _WITHIN = 60.0
 _PATIENCE = 1800.0
-"""Seconds in which nodes that were switched on have their OSDs up."""
+"""Seconds for the OSDs of nodes that were powered on to come up."""
 _RECOVERY = 7200.0
-"""Seconds in which what was written meanwhile is copied to the OSDs that were away."""
+"""Seconds for Ceph to copy the intervening writes to the OSDs that were down."""
 
 
 @dataclass(frozen=True, slots=True)
 class CephBefore:
-    """Ceph before a change, as a part of its premise; None in its place where it is not concerned.
+    """Ceph's state before a change, as part of the premise. A premise holds None if Ceph is not affected.
 
     Attributes:
-        noout: was the flag set already? Then it is somebody else's, and stays.
-        osds: those that were up and in: they have to be so again.
-        through: the nodes whose ``ceph`` sets and takes back the flag: two where all go down, as one may not return.
+        noout: the flag was already set. It then belongs to someone else and stays set.
+        osds: the OSDs that were up and in, and must be so again afterwards.
+        through: the nodes that run ``ceph`` to set and unset the flag. If all monitor nodes go down, there are two,
+            because one may not return.
     """
 
     noout: bool
@@ -58,7 +59,7 @@ class CephBefore:
 
 
 def findings(facts: ClusterFacts, nodes: Sequence[str]) -> Iterator[Finding]:
-    """Yield what Ceph says against *nodes* going down one after another, and those of which it says nothing."""
+    """Yield Ceph's objections to taking *nodes* down one at a time, and the nodes for which Ceph gives no answer."""
     yield from ceph_health.standing_findings(facts)
     for node in nodes:
         known, verdict = ceph_health.judged(facts, node=node), ceph_health.not_refused(facts, node=node)
@@ -71,7 +72,7 @@ def findings(facts: ClusterFacts, nodes: Sequence[str]) -> Iterator[Finding]:
 
 
 def before(facts: ClusterFacts, nodes: Collection[str]) -> CephBefore | None:
-    """Return how Ceph is before *nodes* go down; None where none of them runs a part of it, or it gives no answer."""
+    """Return Ceph's state before *nodes* go down; None if they run no Ceph service or Ceph does not respond."""
     if not any(ceph_health.runs_on(facts, node) for node in nodes) or not ceph_health.answers(facts).met:
         return None
     monitors = ceph_health.monitor_nodes(facts)
@@ -81,10 +82,10 @@ def before(facts: ClusterFacts, nodes: Collection[str]) -> CephBefore | None:
 
 
 def around(steps: Iterable[Step], ceph: CephBefore | None, *, by: str) -> tuple[Step, ...]:
-    """Return *steps* with ``noout`` set before the first and taken back after the last, where it was not set before.
+    """Return *steps* between steps that set and unset ``noout``, unless the flag was already set.
 
     Args:
-        by: the change that does so, as it is typed: ``node.reboot pve02``.
+        by: the command that sets the flag, as it is typed: ``node.reboot pve02``.
     """
     if ceph is None or ceph.noout:
         return tuple(steps)
@@ -93,9 +94,9 @@ def around(steps: Iterable[Step], ceph: CephBefore | None, *, by: str) -> tuple[
 
 
 def noout_step(through: Sequence[str], *, by: str) -> Step:
-    """Return the step that sets ``noout``, and notes in Ceph whose it is: it stays until somebody takes it back.
+    """Return the step that sets ``noout`` and records its owner in Ceph. The flag stays set until it is unset.
 
-    By itself it is for a change that ends with nodes off, such as ``cluster.shutdown``.
+    Use this step alone for a change that ends with nodes powered off, such as ``cluster.shutdown``.
     """
     return Step(
         id="ceph/noout",
@@ -114,11 +115,11 @@ def noout_step(through: Sequence[str], *, by: str) -> Step:
 
 
 def noout_of(node: str, other: str, *, by: str, accepted: Collection[str] = ()) -> Step:
-    """Return that step for a single *node* that stays off. Where it runs no part of Ceph, nobody hears of it.
+    """Return the ``noout`` step for a single *node* that stays off. It is hidden if the node runs no Ceph service.
 
     Args:
-        other: another node, through which the flag can be taken back once this one is down.
-        accepted: the risks that were taken, each as ``CODE:SUBJECT``.
+        other: another node, through which the flag can be unset once *node* is down.
+        accepted: the accepted risks, each as ``CODE:SUBJECT``.
     """
     step = noout_step((node,), by=by)
     done = partial(_held_for, node=node, accepted=frozenset(accepted))
@@ -126,9 +127,9 @@ def noout_of(node: str, other: str, *, by: str, accepted: Collection[str] = ()) 
 
 
 def release_step(through: Sequence[str]) -> Step:
-    """Return the step that takes ``noout`` back where a change of ours has set it, and leaves anybody else's.
+    """Return the step that unsets ``noout`` if pvefleet has set it. A flag that someone else has set stays.
 
-    It asks for no more than an answer: of a node that does not come back, Ceph has to copy the data anew.
+    The gate only requires that Ceph responds, because Ceph must rebalance the data of a node that does not return.
     """
     return Step(
         id="ceph/noout-off",
@@ -147,43 +148,43 @@ def release_step(through: Sequence[str]) -> Step:
 
 
 def left(facts: ClusterFacts) -> tuple[str, ...]:
-    """Return the nodes through which a ``noout`` is taken back that a change of ours has left, such as a shutdown."""
+    """Return the nodes through which to unset a ``noout`` that an earlier run, such as a shutdown, has left set."""
     return ceph_health.monitor_nodes(facts)[:2] if any(ceph_health.standing_findings(facts)) else ()
 
 
 def release_when_well(through: Sequence[str]) -> Step:
-    """Return the step that takes it back once nodes are on again: it waits until Ceph is well."""
+    """Return the step that unsets ``noout`` after nodes were powered on again. It waits until Ceph is healthy."""
     return replace(release_step(through), gate=(ceph_health.well,), gate_timeout=_PATIENCE)
 
 
 def may_go(node: str, *, accepted: Collection[str] = ()) -> tuple[Check, ...]:
-    """Return what has to hold before *node* goes down: Ceph says that it can do without it, or it runs none of it.
+    """Return the gates for taking *node* down: Ceph reports that this is safe, or the node runs no Ceph service.
 
     Args:
-        accepted: the risks that were taken, each as ``CODE:SUBJECT``: that Ceph gives no answer may be one.
+        accepted: the accepted risks, each as ``CODE:SUBJECT``. A missing answer from Ceph can be one of them.
     """
     return (partial(spared_by_ceph, node=node, accepted=frozenset(accepted)),)
 
 
 def spared_by_ceph(facts: ClusterFacts, *, node: str, accepted: frozenset[str]) -> Verdict:
-    """Can Ceph do without *node*, by its own word? Its silence may be accepted, its no never."""
+    """Check that Ceph reports that it can spare *node*. A missing answer can be accepted, but a refusal cannot."""
     check = ceph_health.not_refused if _accepted(facts, node, accepted) else ceph_health.may_stop
     return check(facts, node=node)
 
 
 def back(ceph: CephBefore | None) -> tuple[Check, ...]:
-    """Return what has to hold once a node is back: all monitors in quorum, the OSDs up and in as before."""
+    """Return the checks for after a node's return: all monitors are in quorum, and the OSDs are up and in as before."""
     if ceph is None:
         return ()
     return (ceph_health.monitors_whole, partial(ceph_health.osds_up, before=ceph.osds))
 
 
 def recovery(ceph: CephBefore | None, node: str, boots: Mapping[str, str]) -> Iterator[Step]:
-    """Yield the step that waits until all data is whole again, after *node* was away and before the next one's turn.
+    """Yield the step that waits for Ceph to recover all data after the outage of *node*, before the next node's turn.
 
     Args:
-        boots: the nodes in the order of their turns, each with its boot id before: once the next one has gone down,
-            nobody asks any more.
+        boots: the nodes in the order of their turns, each with its previous boot ID. The step counts as done once the
+            next node has gone down.
     """
     if ceph is None:
         return
@@ -201,20 +202,20 @@ def recovery(ceph: CephBefore | None, node: str, boots: Mapping[str, str]) -> It
 
 
 def recovered(facts: ClusterFacts, *, following: tuple[str, str] | None) -> Verdict:
-    """Is all data of Ceph whole, or has the next node gone down since it was?"""
+    """Check that Ceph has recovered all data, or that the next node has already gone down."""
     if following is not None:
-        seen = next((one.machine.value for one in facts.responding_nodes if one.name == following[0]), None)
+        seen = next((node.machine.value for node in facts.responding_nodes if node.name == following[0]), None)
         if seen is None or seen.boot_id != following[1]:
             return MET
     return ceph_health.data_whole(facts)
 
 
 def _held_for(facts: ClusterFacts, *, node: str, accepted: frozenset[str]) -> Verdict:
-    """Is ``noout`` set, or is *node* not seen to need it? Whether it may go down at all, :func:`may_go` says."""
+    """Check that ``noout`` is set if *node* is known to need it. :func:`may_go` decides whether it may go down."""
     needed = ceph_health.runs_on(facts, node) and not _accepted(facts, node, accepted)
     return ceph_health.noout_set(facts) if needed else MET
 
 
 def _accepted(facts: ClusterFacts, node: str, accepted: frozenset[str]) -> bool:
-    """Was it accepted that Ceph says nothing of *node*, and is that so?"""
+    """Return whether Ceph gives no answer about *node* and the operator has accepted that."""
     return f"{NODE_HAS_CEPH}:{node}" in accepted and not ceph_health.judged(facts, node=node).met

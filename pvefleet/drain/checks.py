@@ -1,4 +1,4 @@
-"""Is a node empty, in maintenance, or in service again? May a guest still go where the plan has it go?"""
+"""Checks for draining a node: is it empty, in maintenance or in service, and can a guest still move as planned?"""
 
 from __future__ import annotations
 
@@ -17,29 +17,29 @@ _MOST_NAMED = 5
 
 
 def called_by_ha(view: HaView, node: str) -> str:
-    """Return HA's word for a node. Where nobody manages, an old one counts only if it is ``maintenance``."""
+    """Return the CRM's state for *node*. Without an active CRM, a stale state counts only if it is ``maintenance``."""
     state = view.node_states.get(node, "online")
     return state if view.managed or state == "maintenance" else "online"
 
 
 def in_maintenance(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Is maintenance asked for, and have the HA manager and the node's agent taken it up?"""
+    """Check that maintenance mode is requested, and that both the CRM and the node's LRM have entered it."""
     view = ha_view(facts, membership(facts))
     if view.manager is None:
         return unmet("the CRM status could not be read")
     if node not in view.manager.maintenance_requested:
         return unmet(f"{node} is not in maintenance mode")
-    agent = next((one for one in view.agents if one.name == node), None)
-    if agent is None or agent.status is None or agent.status.mode != "maintenance":
+    lrm = next((candidate for candidate in view.agents if candidate.name == node), None)
+    if lrm is None or lrm.status is None or lrm.status.mode != "maintenance":
         return unmet(f"the LRM on {node} has not entered maintenance mode yet")
     state = view.node_states.get(node)
     return MET if state == "maintenance" else unmet(f"the CRM still reports the state of {node} as {state}")
 
 
 def left_by_ha(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Have all active guests of HA left a node in maintenance, do they run on, and has its watchdog been let go?
+    """Check that all active HA guests have left *node* and are running, and that its watchdog is released.
 
-    The word of ``ha-manager status`` for the watchdog is a guess; the node itself says whether it is held.
+    The watchdog state in ``ha-manager status`` is only inferred, so the node's own state is used.
     """
     view = ha_view(facts, membership(facts))
     if view.manager is not None and node not in view.manager.maintenance_requested:
@@ -49,37 +49,42 @@ def left_by_ha(facts: ClusterFacts, *, node: str) -> Verdict:
         more = f" and {len(active) - _MOST_NAMED} more" if len(active) > _MOST_NAMED else ""
         remaining = ", ".join(_progress(view, service) for service in active[:_MOST_NAMED])
         return unmet(f"HA resources still on {node}: {remaining}{more}")
-    row = next((one for one in node_rows(view) if one.name == node), None)
+    row = next((candidate for candidate in node_rows(view) if candidate.name == node), None)
     if row is None or row.maintenance is not Maintenance.DRAINED:
         return unmet(f"the LRM on {node} is unresponsive or has not released the watchdog")
-    ours = (one for one in view.services.values() if one.maintenance_node == node)
-    coming = next((one for one in ours if one.state == "started" and not one.running), None)
-    return unmet(f"{coming.sid} is being started on {coming.node}") if coming else MET
+    evacuated = (service for service in view.services.values() if service.maintenance_node == node)
+    starting = next((service for service in evacuated if service.state == "started" and not service.running), None)
+    return unmet(f"{starting.sid} is being started on {starting.node}") if starting else MET
 
 
 def _progress(view: HaView, service: ServiceStatus) -> str:
-    """Return a guest of HA that has not left yet, and how far it is."""
-    agent = next((one for one in view.agents if one.name == service.node), None)
-    results = agent.status.results if agent and agent.status else ()
-    if any(one.sid == service.sid and one.state in ("migrate", "relocate") and one.exit_code for one in results):
+    """Describe an HA resource that has not left the node yet, with its progress."""
+    lrm = next((candidate for candidate in view.agents if candidate.name == service.node), None)
+    results = lrm.status.results if lrm and lrm.status else ()
+    if any(
+        result.sid == service.sid and result.state in ("migrate", "relocate") and result.exit_code for result in results
+    ):
         return f"{service.sid} (migration failed; see the task log)"
     return f"{service.sid} (moving to {service.target})" if service.target else f"{service.sid} ({service.state})"
 
 
 def in_service(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Is no maintenance asked for, and may HA start guests on the node again? Of one that is away nobody can say so."""
+    """Check that maintenance mode is not requested and that HA may start guests on *node* again.
+
+    For a node that is offline, only the first condition can be checked.
+    """
     view = ha_view(facts, membership(facts))
     if view.manager is None:
         return unmet("the CRM status could not be read")
     if node in view.manager.maintenance_requested:
         return unmet(f"{node} is in maintenance mode")
     state = called_by_ha(view, node)
-    away = any(agent.name == node and agent.member is False for agent in view.agents)
-    return MET if away or state == "online" else unmet(f"the CRM still reports the state of {node} as {state}")
+    offline = any(agent.name == node and agent.member is False for agent in view.agents)
+    return MET if offline or state == "online" else unmet(f"the CRM still reports the state of {node} as {state}")
 
 
 def takes_guests(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Is the node none that HA calls away, and that nobody empties? Nobody moves guests there, whosever they are."""
+    """Check that the CRM reports *node* as online and that it is not being drained. This applies to all guests."""
     view = ha_view(facts, membership(facts))
     state = called_by_ha(view, node)
     if state == "online" and view.manager is not None and node in view.manager.maintenance_requested:
@@ -88,8 +93,8 @@ def takes_guests(facts: ClusterFacts, *, node: str) -> Verdict:
 
 
 def still_fits(facts: ClusterFacts, *, vmid: int, node: str, unverified: bool = False) -> Verdict:
-    """Does still nothing keep the guest from the node that is to take it? Others have moved there meanwhile."""
-    guest = next((one for one in guest_inventory(facts).guests if one.vmid == vmid), None)
+    """Check that the guest can still migrate to *node*, to which other guests may have moved in the meantime."""
+    guest = next((candidate for candidate in guest_inventory(facts).guests if candidate.vmid == vmid), None)
     if guest is None:
         return unmet(f"guest {vmid} was not found in the guest list")
     fit = destination(facts, node, MigrationMode.MIGRATE).fit(guest)
@@ -101,14 +106,14 @@ def still_fits(facts: ClusterFacts, *, vmid: int, node: str, unverified: bool = 
 
 
 def holds_or_left(facts: ClusterFacts, *, checks: tuple[Check, ...], node: str, vmid: int) -> Verdict:
-    """Do the checks hold, or has HA moved the guest away by itself? Then it is left as it is, where it is."""
+    """Check that *checks* pass, or that HA has moved the guest off *node* by itself. It is then left as it is."""
     left = gates.taken(facts, node=node, vmids=(vmid,))
     return left if left.met else first_unmet(checks, facts)
 
 
 def nothing_runs(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Is it seen that no guest runs on the node, and that no task works there?"""
-    seen = next((one for one in facts.responding_nodes if one.name == node), None)
+    """Check that no guest and no task is running on *node*."""
+    seen = next((member for member in facts.responding_nodes if member.name == node), None)
     running = seen.guest_processes.value if seen and seen.guest_processes else None
     tasks = seen.marks.tasks.value if seen and seen.marks else None
     if running is None or tasks is None:

@@ -1,4 +1,7 @@
-"""Nodes that are emptied and come back: from a command line, and the journals of earlier runs, to the procedure."""
+"""``node.reboot``, ``node.shutdown``, ``node.undrain`` and ``ha.maintenance``: build the procedure.
+
+An undrain is built from the journals of earlier runs.
+"""
 
 from __future__ import annotations
 
@@ -23,32 +26,32 @@ from pvefleet.engine.journal import state
 from pvefleet.fleet.fleet import Fleet
 
 _EMPTY = (Drain.name, Shutdown.name)
-"""What leaves a node empty."""
+"""The procedures that leave a node drained."""
 _GIVE_BACK = (Undrain.name, Reboot.name)
-"""What gives it back all that was there, once it is through."""
+"""The procedures that return a node's guests to it when they complete."""
 
 
 def reboot(fleet: Fleet, *, stop_rest: bool, eject: bool, update: bool = False) -> Reboot:
-    """Return the procedure that reboots the nodes that are meant."""
+    """Return the procedure that reboots the selected nodes."""
     nodes = tuple(target.name for target in fleet.targets)
     kind = UpdateAndReboot if update else Reboot
     return kind(nodes, stop_rest=stop_rest, eject=eject, here=fleet.environment.hostname(), update=update)
 
 
 def shutdown(fleet: Fleet, *, stop_rest: bool, eject: bool) -> Shutdown:
-    """Return the procedure that switches off the one node that is meant."""
+    """Return the procedure that powers off the selected node."""
     (target,) = fleet.targets
     return Shutdown(target.name, stop_rest=stop_rest, eject=eject, here=fleet.environment.hostname())
 
 
 def undrain(fleet: Fleet) -> Undrain:
-    """Return the procedure that brings back what was drained from the one node that is meant."""
+    """Return the procedure that brings back the guests that were drained from the selected node."""
     (target,) = fleet.targets
     return undrained(copies.look(site_of(fleet)).runs, target.name)
 
 
 def maintenance(fleet: Fleet, switch: str) -> Drain | Undrain:
-    """Return the procedure that puts the one node that is meant into maintenance, or ends it."""
+    """Return the procedure that enables or disables maintenance mode on the selected node."""
     if switch not in ("on", "off"):
         raise UsageError(
             f"maintenance mode must be on or off, not {switch!r}",
@@ -58,23 +61,23 @@ def maintenance(fleet: Fleet, switch: str) -> Drain | Undrain:
 
 
 def undrained(known: Iterable[KnownRun], node: str) -> Undrain:
-    """Return the procedure that brings back what was drained from *node*, by the runs that are *known*, newest first.
+    """Return the procedure that brings back the guests of *node*, based on the *known* runs, newest first.
 
-    All drains count since the node has had its guests back for the last time: one may have gone on where another has
+    All drains since the node last got its guests back are combined, because one drain may have continued where another
     failed.
     """
     away: dict[int, str] = {}
     stopped: dict[int, StoppedGuest] = {}
     evacuated: set[int] = set()
     for run in known:
-        options, whole = json.loads(run.header.options), state(run.entries) is RunState.DONE
-        about = node in (options.get("node"), *options.get("nodes", ()))
-        if not about or run.header.procedure not in (*_EMPTY, *_GIVE_BACK):
+        options, completed = json.loads(run.header.options), state(run.entries) is RunState.DONE
+        concerns_node = node in (options.get("node"), *options.get("nodes", ()))
+        if not concerns_node or run.header.procedure not in (*_EMPTY, *_GIVE_BACK):
             continue
-        if whole and run.header.procedure == Undrain.name:
+        if completed and run.header.procedure == Undrain.name:
             break
-        if whole and run.header.procedure == Reboot.name:
-            # It has given back what it has moved itself, and nothing of a drain before it.
+        if completed and run.header.procedure == Reboot.name:
+            # A completed reboot has returned the guests that it moved itself, but not those of an earlier drain.
             continue
         if run.header.procedure == Undrain.name:
             # HA does not retry a migration back that has failed.
@@ -92,7 +95,7 @@ def undrained(known: Iterable[KnownRun], node: str) -> Undrain:
 
 
 def _emptied(run: KnownRun) -> tuple[Emptied, ...]:
-    """Return how a run has emptied nodes."""
+    """Return the drain plans in a run's premise."""
     premise = json.loads(run.header.premise)
     if run.header.procedure == Reboot.name:
         return tuple(turn.emptied for turn in decode(RebootPremise, premise).turns)

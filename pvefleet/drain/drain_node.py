@@ -1,7 +1,8 @@
-"""``node.drain``: a node is emptied and left in maintenance.
+"""``node.drain``: move all running guests off a node and leave it in maintenance mode.
 
-HA's guests go by the node's maintenance, the others by Proxmox VE's own migration, side by side. One that fails keeps
-no other. What the drain has moved or shut down stands in its journal: ``node.undrain`` brings that back.
+Maintenance mode moves the HA guests, while Proxmox VE's own migration moves the others in parallel. A failed guest does
+not block the others. The run journal records which guests were moved or shut down, and ``node.undrain`` uses it to
+bring them back.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from pvefleet.migration.migrate import row_of
 
 @dataclass(frozen=True, slots=True)
 class Drain(Procedure[Emptied]):
-    """Empty a node, and leave it in maintenance. The options are those of :class:`Wish`."""
+    """Drain a node and leave it in maintenance mode. The options are those of :class:`Wish`."""
 
     name: ClassVar[str] = "node.drain"
     depends_on: ClassVar[tuple[str, ...]] = ("quorum", "version", "guest_processes")
@@ -38,24 +39,20 @@ class Drain(Procedure[Emptied]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"drain {self.node}"
 
     @property
     def wish(self) -> Wish:
-        """What the operator allows."""
+        """The operator's drain options."""
         return Wish(self.stop_rest, self.eject)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what keeps guests there, or HA from moving its own."""
         yield from emptying_findings(facts, self.node, self.wish)
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
-        """Return what becomes of each guest of the node."""
         return plan_rows(facts, (self.node,), self.wish)
 
     def premise(self, facts: ClusterFacts) -> Emptied:
-        """Return who goes, and who is shut down."""
         return emptied(facts, self.node, guest_verdicts(facts, self.node, self.wish))
 
     def lanes(self, premise: Emptied) -> Iterator[Lane]:
@@ -63,17 +60,19 @@ class Drain(Procedure[Emptied]):
         yield from node_steps.then_verify(self._lanes(premise), premise.promises, self.node)
 
     def _lanes(self, premise: Emptied) -> Iterator[Lane]:
-        """Yield what HA is told, until it has moved its own; beside it a lane for each guest that is none of HA's."""
+        """Yield one lane for the HA steps, which ends when the HA guests have left, and one for each non-HA guest."""
         node, through = premise.node, premise.through
         media = node_steps.by_guest(premise.media)
-        first = [node_steps.eject_step(some, node) for vmid, some in media.items() if vmid not in premise.going]
+        first = [
+            node_steps.eject_step(guest_media, node) for vmid, guest_media in media.items() if vmid not in premise.going
+        ]
         first += [step for guest in premise.stops if guest.ha for step in stop_steps.stop_steps(guest, premise)]
         yield Lane(
             (*first, node_steps.maintenance_step(node, premise.pve_names[node], through), node_steps.left_step(premise))
         )
-        for one in premise.stops:
-            if one.ha is None:
-                yield Lane(stop_steps.stop_steps(one, premise))
+        for stopped in premise.stops:
+            if stopped.ha is None:
+                yield Lane(stop_steps.stop_steps(stopped, premise))
         for migration in premise.migrations:
             lane = node_steps.moving_lane(migration, premise.pve_names)
             before = (node_steps.eject_step(media[migration.vmid], node),) if migration.vmid in media else ()
@@ -84,12 +83,11 @@ class Drain(Procedure[Emptied]):
         return drain_impact((premise,), until="node.undrain")
 
     def moved(self, premise: Emptied) -> tuple[GuestMove, ...]:
-        """Return where the guests are that were migrated."""
         return tuple(map(row_of, premise.migrations))
 
     def follow_up_notes(self, premise: Emptied) -> tuple[str, ...]:
-        """Return how it ends, and what does not come back by itself."""
-        media = (f"qm set {one.vmid} --{one.drive} {one.name},media=cdrom" for one in premise.media)
+        """Return how to end the maintenance, and how to reinsert ejected ISO images."""
+        media = (f"qm set {medium.vmid} --{medium.drive} {medium.name},media=cdrom" for medium in premise.media)
         return (
             f"{self.node} stays in maintenance mode and receives no guests until you run: {PROGRAM} node.undrain "
             f"{self.node}",

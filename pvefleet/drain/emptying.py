@@ -1,4 +1,4 @@
-"""How a node is emptied: who goes where, who is shut down for the time, and what keeps it from being done."""
+"""The plan for draining a node: which guests move where, which are shut down, and what blocks the drain."""
 
 from __future__ import annotations
 
@@ -32,18 +32,18 @@ READS = destination.READS
 _MAX_NAMED = 5
 _LEAST = 1800.0
 _SLOWEST = 50 * 2**20
-"""Bytes of memory that HA moves in a second, at the very least."""
+"""The lowest rate, in bytes of memory per second, at which HA is assumed to migrate."""
 
 
 @dataclass(frozen=True, slots=True)
 class Emptied:
-    """How a node is emptied. Which node takes a guest may change with every look: it is no reason to think again.
+    """The plan for draining one node. A guest's target may change with every poll, which does not invalidate it.
 
     Attributes:
-        through: the node whose ``ha-manager`` is asked.
-        going: the guests that are migrated; *migrations* say how.
-        pve_names: what the cluster calls the nodes.
-        within: seconds that HA may take to move its own.
+        through: the node that runs ``ha-manager``.
+        going: the guests that are migrated. *migrations* has the details.
+        pve_names: the cluster's name for each node.
+        within: the timeout in seconds for HA to move its guests.
         by_ha: the guests that HA moves.
         without_failback: the guests of *by_ha* that HA does not bring back.
         shutdown_timeouts: the seconds that each guest of *stops* gets, by guest ID.
@@ -66,7 +66,7 @@ class Emptied:
 
 
 def emptied(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Emptied:
-    """Return how *node* is emptied, by the verdicts on its guests."""
+    """Return the plan for draining *node*, based on the verdicts on its guests."""
     if not (member := has_quorum(facts, node=node)).met:
         raise Refused(member.why, hint=f"{PROGRAM} cluster.status")
     through = guest_steps.writer(facts, ha_view(facts, membership(facts)))
@@ -76,11 +76,11 @@ def emptied(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Emptied:
     return Emptied(
         node=node,
         through=through,
-        going=tuple(one.vmid for one in verdicts.migrations),
-        stops=tuple(one for one, _ in verdicts.stops),
+        going=tuple(migration.vmid for migration in verdicts.migrations),
+        stops=tuple(guest for guest, _ in verdicts.stops),
         media=verdicts.media,
         migrations=verdicts.migrations,
-        pve_names={one.name: one.pve_name for one in facts.nodes},
+        pve_names={node_facts.name: node_facts.pve_name for node_facts in facts.nodes},
         within=_LEAST + verdicts.memory / _SLOWEST,
         by_ha=tuple(migration.vmid for migration in verdicts.by_ha),
         without_failback=tuple(_without_failback(facts, verdicts)),
@@ -158,7 +158,7 @@ def can_be_emptied(facts: ClusterFacts, *, planned: Emptied, wish: Wish, accepte
 
 
 def emptying_findings(facts: ClusterFacts, node: str, wish: Wish) -> Iterator[Finding]:
-    """Yield what keeps a node from being emptied."""
+    """Yield the findings that block the drain of *node*."""
     return verdict_findings(facts, node, guest_verdicts(facts, node, wish), wish, ("node.drain", node))
 
 
@@ -172,4 +172,4 @@ def verdict_findings(
     yield from verdicts.unknown_findings(node)
     if verdicts.stuck:
         yield blocked_guests_finding(facts, node, verdicts, wish, command)
-    yield from ssh_trust.strangers(facts, {one.target for one in verdicts.migrations})
+    yield from ssh_trust.strangers(facts, {migration.target for migration in verdicts.migrations})

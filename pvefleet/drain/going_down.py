@@ -1,4 +1,4 @@
-"""A node that goes down on purpose: can the others do without it, and is it safe to let it go right now?"""
+"""Checks and commands for a planned reboot or power-off: can the cluster spare the node, and is it safe now?"""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import REBOOT_COSTS_QUORUM, STANDS_ON_NODE
 
 _NOTICE = 3
-"""Seconds until a node goes down: the login that has asked for it ends before."""
+"""The delay in seconds before a node goes down, so that the SSH session that requested it can end first."""
 _SECONDS = 15.0
 
 # An LRM that is asked to stop leaves its disarm mode and arms the watchdog again. With the shutdown policy freeze, it
@@ -47,19 +47,19 @@ def findings(
         yield REBOOT_COSTS_QUORUM.finding(subject, "while one of the two nodes is down, the other node is not quorate")
     else:
         yield from dict.fromkeys(finding for node in nodes for finding in votes.stop_findings(facts, node))
-    for node in (one for one in facts.responding_nodes if one.name in nodes):
+    for node in (member for member in facts.responding_nodes if member.name in nodes):
         if node.machine.value and node.machine.value.hostname == here:
             yield STANDS_ON_NODE.finding(node.name, f"cannot shut down {node.name}: this command is running on it")
     yield from ceph_steps.findings(facts, nodes)
 
 
 def spared(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) -> Verdict:
-    """Does everybody else keep quorum without *node*? Or is it one of two, with that accepted and no watchdog armed?
+    """Check that the other nodes keep quorum without *node*. A QDevice counts only with the votes it casts now.
 
-    A QDevice counts only with the votes that it casts now.
+    In a two-node cluster, the check also passes if the loss of quorum was accepted and no other watchdog is armed.
     """
     verdict = votes.may_stop(facts, node=node)
-    if verdict.met or not two_alone(facts) or not any(one.startswith(f"{REBOOT_COSTS_QUORUM}:") for one in accepted):
+    if verdict.met or not two_alone(facts) or not any(key.startswith(f"{REBOOT_COSTS_QUORUM}:") for key in accepted):
         return verdict
     armed = [name for name in cluster_health.armed_nodes(facts) if name != node]
     return (
@@ -68,8 +68,8 @@ def spared(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) -> Verdic
 
 
 def booted_again(facts: ClusterFacts, *, node: str, since: str) -> Verdict:
-    """Has the node been booted since it had that boot id?"""
-    seen = next((one for one in facts.nodes if one.name == node), None)
+    """Check that the node's boot ID is no longer *since*."""
+    seen = next((candidate for candidate in facts.nodes if candidate.name == node), None)
     machine = seen.machine.value if seen else None
     if machine is None:
         return unmet(f"{node} is unreachable")
@@ -77,28 +77,28 @@ def booted_again(facts: ClusterFacts, *, node: str, since: str) -> Verdict:
 
 
 def done_before(facts: ClusterFacts, *, checks: tuple[Check, ...], node: str, since: str) -> Verdict:
-    """Do the checks of a step hold that comes before the reboot? Once that is over, nobody asks any more."""
+    """Check a step that precedes the reboot. The step counts as done once the node has rebooted."""
     return MET if booted_again(facts, node=node, since=since).met else first_unmet(checks, facts)
 
 
 def gone(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Does the node answer no more, and have the others formed without it?"""
-    if any(one.name == node for one in facts.responding_nodes):
+    """Check that *node* no longer responds and that the other nodes have formed a membership without it."""
+    if any(member.name == node for member in facts.responding_nodes):
         return unmet(f"{node} is still reachable")
     members = membership(facts)
     peer = members.by_name(node)
-    there = members.main is not None and peer is not None and peer.nodeid in members.main.members
-    return unmet(f"{node} is still in the corosync membership") if there or members.main is None else MET
+    is_member = members.main is not None and peer is not None and peer.nodeid in members.main.members
+    return unmet(f"{node} is still in the corosync membership") if is_member or members.main is None else MET
 
 
 def reboot(node: str) -> Command:
-    """Return the command that reboots a node in a moment."""
+    """Return the command that reboots a node after a short delay."""
     argv = ("systemd-run", "--quiet", f"--on-active={_NOTICE}", "systemctl", "reboot")
     return Command(node, argv, _SECONDS, note="systemctl reboot")
 
 
 def power_off(node: str) -> Command:
-    """Return the command that switches a node off in a moment. It takes no lease along, which would keep others out."""
+    """Return the command that powers a node off after a short delay, removing its lease, which would block runs."""
     script = f"{_KILL_DISARMED_LRM}; rm -f {BASE}/lease; sync; exec systemctl poweroff"
     argv = ("systemd-run", "--quiet", f"--on-active={_NOTICE}", "/bin/sh", "-c", script)
     return Command(node, argv, _SECONDS, note="systemctl poweroff")

@@ -1,7 +1,7 @@
-"""What becomes of each guest of a node that is emptied: who goes live, who stops for a moment, who stays, and why.
+"""Decide what happens to each guest in a drain: live migration, restart migration, shutdown, or why it stays.
 
-HA's guests are taken away by HA, which chooses the nodes itself: its rounds are played through, and what it will need
-is set aside. Others go where most room is left then.
+HA moves its own guests and chooses their targets, so its scheduling is simulated and the capacity that it needs is
+reserved first. The other guests then go to the nodes with the most remaining capacity.
 """
 
 from __future__ import annotations
@@ -43,9 +43,12 @@ _BY_LOAD = "HA may choose another node, depending on the current load"
 
 @dataclass(frozen=True, slots=True)
 class Wish:
-    """What an operator allows: that guests which cannot leave are shut down, and that local media are taken out.
+    """The options of a drain.
 
-    With *all* those go as well that do not run: nothing is to stay.
+    Attributes:
+        stop_rest: shut down the guests that cannot leave.
+        eject: eject local ISO images.
+        all: also move stopped guests, so that no guest stays.
     """
 
     stop_rest: bool = False
@@ -55,7 +58,7 @@ class Wish:
 
 @dataclass(frozen=True, slots=True)
 class StoppedGuest:
-    """A guest that is shut down for the time; *ha* is what HA was to do with it, None where it is none of HA's."""
+    """A guest that is shut down during a drain. *ha* holds its previous HA settings, or None for a non-HA guest."""
 
     vmid: int
     type: str
@@ -65,7 +68,7 @@ class StoppedGuest:
 
 @dataclass(frozen=True, slots=True)
 class Medium:
-    """What is taken out of a drive of a machine, as its own node alone has it."""
+    """A CD-ROM image that is ejected from a VM's drive because only the VM's own node has it."""
 
     vmid: int
     drive: str
@@ -74,17 +77,17 @@ class Medium:
 
 @dataclass(frozen=True, slots=True)
 class GuestVerdicts:
-    """What becomes of the guests of a node.
+    """What happens to each guest of a node that is drained.
 
     Attributes:
-        migrations: those that are migrated.
-        by_ha: those that HA takes away.
-        stops: those that are shut down, as was allowed, each with why it cannot leave.
-        media: what is taken out of drives first.
-        off: number and name of those that do not run, and stay.
-        stuck: those that can neither leave nor be shut down.
-        by_memory: those of *stuck* that could leave if HA went by memory.
-        memory: bytes that HA moves.
+        migrations: the guests that pvefleet migrates.
+        by_ha: the guests that HA moves.
+        stops: the guests that are shut down because of ``--stop-rest``, each with the reason why it cannot leave.
+        media: the images that are ejected first.
+        off: the VMID and name of each stopped guest that stays.
+        stuck: the guests that can neither leave nor be shut down.
+        by_memory: the guests of *stuck* that could leave if the HA scheduler considered memory.
+        memory: the bytes of memory that HA migrates.
         undecided: the guests for which it is unknown whether they can leave. They are never shut down.
         doubts: the unread sources on which the migration of a guest depends, by guest ID.
         by_ejecting: the guests of *stuck* that could leave with ``--eject``.
@@ -113,12 +116,12 @@ class GuestVerdicts:
             yield MIGRATION_NOT_PLANNED.finding(node, message)
 
     def rows(self, node: str) -> Iterator[GuestMove]:
-        """Yield a row for each guest, by number, as a plan shows it."""
-        found = [row_of(one) for one in self.migrations]
-        found += [replace(row_of(one), how=f"{row_of(one).how}, by HA") for one in self.by_ha]
-        found += [_kept(one.vmid, one.name, node, SHUT_DOWN, why) for one, why in self.stops]
+        """Yield the plan's row for each guest, sorted by VMID."""
+        found = [row_of(migration) for migration in self.migrations]
+        found += [replace(row_of(migration), how=f"{row_of(migration).how}, by HA") for migration in self.by_ha]
+        found += [_kept(guest.vmid, guest.name, node, SHUT_DOWN, why) for guest, why in self.stops]
         found += [_kept(vmid, name, node, OFF, "") for vmid, name in self.off]
-        found += [_kept(one.vmid, one.name, node, "", one.why) for one in (*self.stuck, *self.undecided)]
+        found += [_kept(guest.vmid, guest.name, node, "", guest.why) for guest in (*self.stuck, *self.undecided)]
         return iter(sorted(found, key=lambda row: row.guest))
 
 
@@ -129,10 +132,10 @@ def _kept(vmid: int, name: str, node: str, how: str, why: str) -> GuestMove:
 def guest_verdicts(
     facts: ClusterFacts, node: str, wish: Wish, relocated: Mapping[int, str] | None = None
 ) -> GuestVerdicts:
-    """Return what becomes of each guest of *node*.
+    """Return what happens to each guest of *node*.
 
     Args:
-        facts: with GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS and ROOM.
+        facts: must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS and ROOM.
         relocated: the nodes on which running HA guests will be by then, by guest ID.
     """
     relocated = relocated or {}
@@ -143,7 +146,7 @@ def guest_verdicts(
         if found.stuck and ha.files and ha.files.options.scheduling == BASIC:
             by_memory = _judge(facts, node, wish, _by_memory(ha), relocated)
             left = {guest.vmid for guest in (*by_memory.stuck, *by_memory.undecided)}
-            found = replace(found, by_memory=tuple(one.vmid for one in found.stuck if one.vmid not in left))
+            found = replace(found, by_memory=tuple(guest.vmid for guest in found.stuck if guest.vmid not in left))
         if found.stuck and not wish.eject:
             ejected = _judge(facts, node, replace(wish, eject=True), ha, relocated)
             movable = {medium.vmid for medium in ejected.media}
@@ -154,12 +157,12 @@ def guest_verdicts(
 
 @cached_per_facts
 def _known(_facts: ClusterFacts) -> dict[object, GuestVerdicts]:
-    """Return the verdicts that were made of these facts: findings, plan and premise ask for the same ones."""
+    """Return the cache of verdicts for these facts. The findings, the plan and the premise all need the same ones."""
     return {}
 
 
 def _by_memory(ha: HaView) -> HaView:
-    """Return HA as it would be with ``crs: ha=static``. That is also the nearest to what it does by load."""
+    """Return the HA view with ``crs: ha=static``, which is also the best approximation of load-based scheduling."""
     assert ha.files is not None
     return replace(ha, files=replace(ha.files, options=replace(ha.files.options, scheduling=STATIC)))
 
@@ -172,14 +175,14 @@ def _judge(
     relocated: Mapping[int, str],
     stopped: Mapping[int, str] | None = None,
 ) -> GuestVerdicts:
-    """Return the verdicts; *stopped* are HA's guests that are shut down before it moves the others, each with why."""
+    """Return the verdicts. *stopped* holds the HA guests that are shut down before HA moves the others, and why."""
     inventory, storages = guest_inventory(facts), storages_of(facts)
     if not inventory.known or storages is None or ha.resources is None or ha.available is None:
         raise Refused(
             f"cannot plan the drain of {node}: the guest list, storage.cfg or the HA status could not be read"
         )
-    there = {name: destination(facts, name, MigrationMode.MIGRATE) for name in takers(facts) if name != node}
-    sorter = _Sorter(node, wish, storages, there, stopped or {}, _unread_choices(facts, node, ha, there))
+    targets = {name: destination(facts, name, MigrationMode.MIGRATE) for name in takers(facts) if name != node}
+    sorter = _Sorter(node, wish, storages, targets, stopped or {}, _unread_choices(facts, node, ha, targets))
     own = heaviest_first(guest for guest in inventory.guests if relocated.get(guest.vmid, guest.node) == node)
     moved = [guest for guest in inventory.guests if guest.vmid in relocated]
     for guest in moved:
@@ -192,29 +195,31 @@ def _judge(
     managed = {guest.vmid: ha.resources[sid(guest)] for guest in own if sid(guest) in ha.resources}
     managed = {vmid: resource for vmid, resource in managed.items() if resource.state != "ignored"}
     running = [guest for guest in own if guest.state is not GuestState.STOPPED]
-    then = replace(ha, services={**ha.services, **services})
-    outcomes = _forecast(facts, node, then, {sid(guest) for guest in own if guest.vmid in sorter.stopped})
-    # HA asks nobody: what it takes is set aside before others are placed.
+    projected = replace(ha, services={**ha.services, **services})
+    outcomes = _forecast(facts, node, projected, {sid(guest) for guest in own if guest.vmid in sorter.stopped})
+    # HA does not consider this plan, so reserve its capacity before placing the other guests.
     for guest in running:
         if guest.vmid in managed:
             service = ha.services.get(sid(guest))
             unknown = Outcome(Fate.LEFT, node, node, runs=True)
             given_up = service is not None and service.state == "error"
             sorter.sort_managed(guest, managed[guest.vmid], None if given_up else outcomes.get(sid(guest), unknown))
-    stops = {one.vmid: why for one, why in sorter.stops}
+    stops = {guest.vmid: why for guest, why in sorter.stops}
     if stops.keys() != sorter.stopped.keys():
         return _judge(facts, node, wish, ha, relocated, stops)
     for guest in own if wish.all else running:
         if guest.vmid not in managed or guest.state is GuestState.STOPPED:
             sorter.sort(guest)
-    off = () if wish.all else tuple((one.vmid, one.name or "") for one in own if one.state is GuestState.STOPPED)
+    off = (
+        () if wish.all else tuple((guest.vmid, guest.name or "") for guest in own if guest.state is GuestState.STOPPED)
+    )
     ghosts = [
         NotMoved(vmid, "", "", f"the guest is running on {node} without a configuration file")
         for vmid, at in inventory.ghosts
         if at == node
     ]
     return GuestVerdicts(
-        migrations=tuple(sorted(sorter.migrations, key=lambda one: one.vmid)),
+        migrations=tuple(sorted(sorter.migrations, key=lambda migration: migration.vmid)),
         by_ha=tuple(sorter.by_ha),
         stops=tuple(sorter.stops),
         media=tuple(sorter.media),
@@ -230,11 +235,11 @@ def _judge(
 def _unread_choices(facts: ClusterFacts, node: str, ha: HaView, there: Mapping[str, Destination]) -> _UnreadChoices:
     members = membership(facts)
     names = {members.name_of(nodeid) for nodeid in members.main.members} if members.main else set()
-    silent = sorted(names - {member.name for member in speaking(facts)} - {node})
+    unread = sorted(names - {member.name for member in speaking(facts)} - {node})
     by_size = ha.files is not None and ha.files.options.scheduling != BASIC
     unsized = [name for name, target in there.items() if by_size and not (target.place and target.place.machinery)]
     return _UnreadChoices(
-        tuple(Doubt(name, "the cluster membership") for name in silent),
+        tuple(Doubt(name, "the cluster membership") for name in unread),
         tuple(Doubt(name, "the memory and CPU data for the HA scheduler") for name in unsized),
     )
 
@@ -253,9 +258,10 @@ class _UnreadChoices:
 
 
 def _forecast(facts: ClusterFacts, node: str, ha: HaView, stopped: Collection[str]) -> Mapping[str, Outcome]:
-    """Return what HA does with its guests once *node* is in maintenance, and these are shut down."""
+    """Predict what HA does with its guests once *node* is in maintenance and the guests in *stopped* are off."""
     resources = {
-        name: replace(one, state=STOPPED) if name in stopped else one for name, one in (ha.resources or {}).items()
+        name: replace(resource, state=STOPPED) if name in stopped else resource
+        for name, resource in (ha.resources or {}).items()
     }
     by_load = ha.files is not None and ha.files.options.scheduling not in (BASIC, STATIC)
     view = replace(_by_memory(ha) if by_load else ha, resources=resources)
@@ -264,17 +270,17 @@ def _forecast(facts: ClusterFacts, node: str, ha: HaView, stopped: Collection[st
     for rule in ha.rules or ():
         for name in () if rule.disabled else rule.resources:
             rules_of[name].append(rule.id)
-    for name, one in found.items():
-        if one.fate is Fate.STUCK and (rules := ", ".join(rules_of[name])):
-            found[name] = replace(one, why=f"{one.why} (rule {rules})")
-        elif one.fate is Fate.MOVES and by_load:
-            found[name] = replace(one, why=_BY_LOAD)
+    for name, outcome in found.items():
+        if outcome.fate is Fate.STUCK and (rules := ", ".join(rules_of[name])):
+            found[name] = replace(outcome, why=f"{outcome.why} (rule {rules})")
+        elif outcome.fate is Fate.MOVES and by_load:
+            found[name] = replace(outcome, why=_BY_LOAD)
     return found
 
 
 @dataclass
 class _Sorter:
-    """Takes the guests of a node one after another, and remembers what is left on the other nodes."""
+    """Decides on the guests of a node one at a time, and tracks the remaining capacity of the other nodes."""
 
     node: str
     wish: Wish
@@ -299,7 +305,7 @@ class _Sorter:
                 place.memory += change * size_of(guest).memory
 
     def sort_managed(self, guest: Guest, resource: HaResource, outcome: Outcome | None) -> None:
-        """Say what becomes of a guest of HA's, and set aside what it will need. None: HA has given it up."""
+        """Decide on an HA guest and reserve its capacity. *outcome* is None if the resource is in the error state."""
         settings = settings_of(resource)
         if outcome is None or settings.state != STARTED:
             in_error = f"the HA resource is in the error state and cannot be migrated: {PROGRAM} explain HAV-E-0003"
@@ -307,7 +313,7 @@ class _Sorter:
                 why = in_error if outcome is None else "HA is shutting down the guest; wait until it has stopped"
                 self.stuck.append(NotMoved(guest.vmid, guest.type, guest.name or "", why))
             return
-        whole, media = self._without_media(guest)
+        ejected, media = self._without_media(guest)
         if guest.vmid in self.stopped:
             self._stay(guest, self.stopped[guest.vmid], (), settings)
             return
@@ -316,10 +322,10 @@ class _Sorter:
         if not on_its_way and outcome.fate is not Fate.MOVES:
             self._stay(guest, outcome.why or "HA would not migrate the guest", (), settings)
             return
-        fits = {outcome.target: Fit()} if on_its_way else self._fits(whole)
+        fits = {outcome.target: Fit()} if on_its_way else self._fits(ejected)
         fit = fits.get(outcome.target, Fit(doubts=(Doubt(outcome.target, "the cluster membership", essential=True),)))
         if fit.may_try:
-            self._send_by_ha(whole, outcome, fits)
+            self._send_by_ha(ejected, outcome, fits)
             self.media += media
         elif not fit.obstacles:
             self._stay(guest, fit.why, fit.doubts, settings)
@@ -346,9 +352,9 @@ class _Sorter:
             self.doubts[guest.vmid] = doubts
 
     def sort(self, guest: Guest) -> None:
-        """Say where a guest goes that HA does not move."""
-        whole, media = self._without_media(guest)
-        settled = settle(whole, self.there.values())
+        """Choose the target for a guest that HA does not move."""
+        ejected, media = self._without_media(guest)
+        settled = settle(ejected, self.there.values())
         if not isinstance(settled.result, Migration):
             self._stay(guest, str(settled.result), settled.doubts or self.unread.members)
             return
@@ -370,7 +376,7 @@ class _Sorter:
                 self.stoppable.add(guest.vmid)
 
     def _without_media(self, guest: Guest) -> tuple[Guest, Sequence[Medium]]:
-        """Return the guest as it is once its local media are out, where that is allowed, and those."""
+        """Return the guest as it will be after ejecting its local images, if that is allowed, and those images."""
         if not self.wish.eject or guest.conf is None or guest.type != "qemu":
             return guest, ()
         is_local = partial(_is_local_medium, storages=self.storages)
@@ -380,8 +386,8 @@ class _Sorter:
 
 
 def _is_local_medium(value: str, *, storages: Mapping[str, Storage]) -> bool:
-    name, words = words_of(value)
-    if words.get("media") != "cdrom" or name == "none" or "cloudinit" in name:
+    name, properties = words_of(value)
+    if properties.get("media") != "cdrom" or name == "none" or "cloudinit" in name:
         return False
     storage = storages.get(name.partition(":")[0])
     return name == "cdrom" or (storage is not None and not is_shared(storage))

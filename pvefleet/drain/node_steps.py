@@ -1,4 +1,4 @@
-"""Steps that empty a node, and put back what was there: maintenance, guests that move, guests that are shut down."""
+"""Steps that drain a node and reverse the drain: maintenance mode, migrations and ejected ISO images."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ from pvefleet.replication.replication_steps import COPY_READS
 HA_READS = frozenset({Section.HA})
 _FITS = frozenset({Section.GUESTS, Section.HA, Section.ROOM, *COPY_READS})
 _ORDER_SECONDS = 30.0
-"""For each ``ha-manager``: it waits for its lock for 10 s."""
+"""The timeout of each ``ha-manager`` call, which waits up to 10 s for its lock."""
 _TAKEN_UP = 120.0
-"""HA works in rounds of 10 s, and an idle manager has to wake up first."""
+"""HA works in rounds of 10 s, and an idle CRM has to become active first."""
 _PATIENCE = 900.0
 
 
 def maintenance_step(node: str, pve_name: str, through: str) -> Step:
-    """Return the step that puts a node into maintenance; it stays so until somebody ends that."""
+    """Return the step that enables maintenance mode, which lasts until it is explicitly disabled."""
     return Step(
         id=f"maintenance/{node}",
         title=f"enable maintenance mode on {node}, so that HA migrates its guests away",
@@ -49,7 +49,7 @@ def maintenance_step(node: str, pve_name: str, through: str) -> Step:
 
 
 def service_step(node: str, pve_name: str, through: str) -> Step:
-    """Return the step that ends a node's maintenance: HA brings back by itself what it has taken away."""
+    """Return the step that disables maintenance mode. HA then brings back the guests that it has moved away."""
     return Step(
         id=f"service/{node}",
         title=f"disable maintenance mode on {node}, so that HA migrates its guests back",
@@ -80,23 +80,23 @@ def _order(through: str, verb: str, pve_name: str) -> Command:
 
 
 def moving_lane(migration: Migration, pve_names: Mapping[str, str]) -> Lane:
-    """Return the lane that migrates a guest; taken back, it goes home."""
+    """Return the lane that migrates a guest. Its undo migrates the guest back."""
     lane = _lane(migration, pve_names)
     *before, move = lane.steps
     return replace(lane, steps=(*before, replace(move, undo=home_step(migration, pve_names, rests=True))))
 
 
 def home_step(migration: Migration, pve_names: Mapping[str, str], *, rests: bool = False) -> Step:
-    """Return the step that migrates a guest back. Where a job led to its new node, it leads home by then.
+    """Return the step that migrates a guest back. A replication job to its new node has been reversed by then.
 
-    *rests*: may its home be in maintenance? Who takes a drain back ends that last.
+    With *rests*, the original node may still be in maintenance mode, because undoing a drain disables that last.
     """
     home = replace(migration, source=migration.target, target=migration.source, in_the_way=(), tight="")
     return replace(_lane(home, pve_names, rests=rests).steps[-1], id=f"home/{migration.vmid}")
 
 
 def _lane(migration: Migration, pve_names: Mapping[str, str], *, rests: bool = False) -> Lane:
-    """Return a guest's migration, with a last look at whether it still fits where it goes."""
+    """Return a guest's migration lane, with a final check that the guest still fits on its target."""
     (lane,) = Migrate(migration.target, str(migration.vmid)).lanes(
         migrate.Premise(pve_names[migration.target], (migration,))
     )
@@ -122,7 +122,7 @@ def _arrived_or_rolled_back(facts: ClusterFacts, *, checks: tuple[Check, ...], m
 
 
 def emptying_steps(premise: Emptied, *, rests: bool) -> Iterator[Step]:
-    """Yield the steps that empty a node one after another; *rests*: is it in maintenance already?"""
+    """Yield the steps that drain a node in sequence. *rests* means that it is already in maintenance mode."""
     node, through = premise.node, premise.through
     yield from (eject_step(media, node) for media in by_guest(premise.media).values())
     yield from (step for guest in premise.stops for step in stop_steps(guest, premise))
@@ -133,24 +133,24 @@ def emptying_steps(premise: Emptied, *, rests: bool) -> Iterator[Step]:
 
 
 def by_guest(media: Iterable[Medium]) -> Mapping[int, tuple[Medium, ...]]:
-    """Return media by the machine that has them in its drives."""
+    """Group *media* by the VM whose drives hold them."""
     found: dict[int, tuple[Medium, ...]] = {}
-    for one in media:
-        found[one.vmid] = (*found.get(one.vmid, ()), one)
+    for medium in media:
+        found[medium.vmid] = (*found.get(medium.vmid, ()), medium)
     return found
 
 
 def eject_step(media: Sequence[Medium], node: str) -> Step:
-    """Return the step that takes media out of the drives of one machine."""
+    """Return the step that ejects *media* from the drives of one VM."""
     vmid = media[0].vmid
     return Step(
         id=f"eject/{vmid}",
-        title=f"eject the local ISO image {', '.join(one.name for one in media)} from VM {vmid}",
+        title=f"eject the local ISO image {', '.join(medium.name for medium in media)} from VM {vmid}",
         reads=frozenset({Section.GUEST_CONFIGS}),
         gate=(partial(cluster_health.pmxcfs_writable, node=node),),
         act=tuple(
-            Command(node, ("qm", "set", str(vmid), f"--{one.drive}", "none,media=cdrom"), _ORDER_SECONDS)
-            for one in media
+            Command(node, ("qm", "set", str(vmid), f"--{medium.drive}", "none,media=cdrom"), _ORDER_SECONDS)
+            for medium in media
         ),
         done=(partial(checks.holds_or_left, checks=(partial(_ejected, media=tuple(media)),), node=node, vmid=vmid),),
         timeout=_TAKEN_UP,
@@ -158,13 +158,13 @@ def eject_step(media: Sequence[Medium], node: str) -> Step:
 
 
 def _ejected(facts: ClusterFacts, *, media: Sequence[Medium]) -> Verdict:
-    confs = {one.vmid: one.conf for one in guest_inventory(facts).guests}
-    for one in media:
-        conf = confs.get(one.vmid)
+    confs = {guest.vmid: guest.conf for guest in guest_inventory(facts).guests}
+    for medium in media:
+        conf = confs.get(medium.vmid)
         if conf is None:
-            return unmet(f"the configuration of guest {one.vmid} could not be read")
-        if (conf.get(one.drive) or "").startswith(one.name):
-            return unmet(f"{one.name} is still in drive {one.drive} of VM {one.vmid}")
+            return unmet(f"the configuration of guest {medium.vmid} could not be read")
+        if (conf.get(medium.drive) or "").startswith(medium.name):
+            return unmet(f"{medium.name} is still in drive {medium.drive} of VM {medium.vmid}")
     return MET
 
 

@@ -1,7 +1,7 @@
-"""``node.reboot``: one node after another is emptied, rebooted, and gets its guests back before the next one's turn.
+"""``node.reboot``: drain and reboot one node at a time, and return its guests before the next node's turn.
 
-With ``--update`` its packages are upgraded in between. The run stops at the first node that fails or does not come
-back; its guests run elsewhere then.
+With ``--update``, the node's packages are upgraded before the reboot. The run stops at the first node that fails or
+does not return. That node's guests then keep running on other nodes.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.ha import disarmed_ha
 
 _BOOT = 1200.0
-"""Seconds. A server with much memory needs minutes before it even begins to boot."""
+"""Seconds. A server with a lot of memory needs minutes before it even begins to boot."""
 _LEAST_HOLD = 3.0
 _HA_ROUND = 12.0
-"""Seconds in which the HA manager has looked once, and begun to bring guests back."""
+"""Seconds in which the CRM completes one round and begins to bring guests back."""
 _CAPACITY_TIMEOUT = 900.0
 """Seconds to wait for a backup to end, or for memory that the previous turn's guests still hold."""
 
@@ -44,9 +44,9 @@ class Turn:
     """One node's turn.
 
     Attributes:
-        boot: its boot id before.
-        rests: was it in maintenance before? Then it stays so.
-        lists: how often its package lists had been read anew before.
+        boot: the node's boot ID before the reboot.
+        rests: the node was already in maintenance mode, and stays in it.
+        lists: how many times pvefleet had run ``apt-get update`` on the node before.
     """
 
     emptied: Emptied
@@ -57,7 +57,7 @@ class Turn:
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on: the turns in order, whether a QDevice votes, and how long the cluster has to be well."""
+    """The turns in order, whether a QDevice votes, and for how long the cluster must be stable after a reboot."""
 
     turns: tuple[Turn, ...]
     device: bool
@@ -70,8 +70,8 @@ class Reboot(Procedure[Premise]):
     """Reboot nodes, one after another.
 
     Attributes:
-        here: the host name of the machine that this was begun on.
-        update: are the packages of each node upgraded before it is rebooted? See :class:`UpdateAndReboot`.
+        here: the name of the host on which the run was started.
+        update: upgrade each node's packages before its reboot. See :class:`UpdateAndReboot`.
     """
 
     name: ClassVar[str] = "node.reboot"
@@ -89,24 +89,23 @@ class Reboot(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"{'update and ' if self.update else ''}reboot {', '.join(self.nodes)}"
 
     @property
     def wish(self) -> Wish:
-        """What the operator allows."""
+        """The operator's drain options."""
         return Wish(self.stop_rest, self.eject)
 
     @property
     def optional_for_undo(self) -> tuple[str, ...]:
-        """The nodes: one that does not come back must not keep the others from giving the run up."""
+        """All selected nodes: a node that does not return must not prevent aborting the run."""
         return self.nodes
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what speaks against it, for all nodes before the first goes down."""
+        """Yield the blockers for all nodes, before the first node goes down."""
         command = (self.name, *self.nodes, *(("--update",) if self.update else ()))
         yield from going_down.findings(facts, self._order(facts), self.wish, here="", command=command)
-        for node in (one for one in self.nodes if self._stands_on(facts, one)):
+        for node in (name for name in self.nodes if self._stands_on(facts, name)):
             yield GOES_ON_ELSEWHERE.finding(
                 node, f"{node} is rebooted last, after you resume the run from another host"
             )
@@ -114,11 +113,9 @@ class Reboot(Procedure[Premise]):
             yield from update_packages.findings(facts, self.nodes)
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
-        """Return what becomes of each guest while its node is away."""
         return plan_rows(facts, self._order(facts), self.wish)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return the turns."""
         timers = cluster_timers(facts)
         if timers is None:
             raise Refused("the corosync timeouts could not be read on any node")
@@ -135,31 +132,31 @@ class Reboot(Procedure[Premise]):
         return drain_impact([turn.emptied for turn in premise.turns], until=until, and_back=True)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield one lane: nothing of a node's turn begins before the one before it has its guests back."""
+        """Yield one lane, so that a node's turn begins only after the previous node has its guests back."""
         steps = [step for turn in premise.turns for step in self._turn(turn, premise)]
         if self.update:
-            steps.insert(0, update_packages.lists_step({one.emptied.node: one.lists for one in premise.turns}))
+            steps.insert(0, update_packages.lists_step({turn.emptied.node: turn.lists for turn in premise.turns}))
         yield Lane(ceph_steps.around(steps, premise.ceph, by=f"{self.name} {','.join(self.nodes)}"))
 
     def _turn(self, turn: Turn, premise: Premise) -> Iterator[Step]:
-        """Yield what is done with one node. Before it has gone down: what need not be done again afterwards."""
+        """Yield the steps for one node. The steps before the reboot are not repeated after it."""
         yield from self._empty(turn)
         if self.update:
             steps = update_packages.upgrade_steps(turn.emptied.node, turn.lists, turn.emptied.within)
             yield from (_before_reboot(step, turn) for step in steps)
         yield self._reboot(turn, premise)
         yield from self._give_back(turn)
-        boots = {each.emptied.node: each.boot for each in premise.turns}
+        boots = {other.emptied.node: other.boot for other in premise.turns}
         yield from ceph_steps.recovery(premise.ceph, turn.emptied.node, boots)
         yield from guest_state.verification_step(_promises_after(turn, premise), id=f"verify/{turn.emptied.node}")
 
     def _order(self, facts: ClusterFacts) -> tuple[str, ...]:
-        """Return the nodes as their turns come: the HA manager's late, and last the one that we stand on."""
+        """Return the nodes in the order of their turns: the CRM master late, and the local node last."""
         order = votes.least_risk_first(facts, self.nodes)
         return tuple(sorted(order, key=lambda node: self._stands_on(facts, node)))
 
     def _stands_on(self, facts: ClusterFacts, node: str) -> bool:
-        machine = next((one.machine.value for one in facts.responding_nodes if one.name == node), None)
+        machine = next((member.machine.value for member in facts.responding_nodes if member.name == node), None)
         return next_boot.asked_from(facts, node) or (machine is not None and machine.hostname == self.here)
 
     def _empty(self, turn: Turn) -> Iterator[Step]:
@@ -183,12 +180,12 @@ class Reboot(Procedure[Premise]):
             yield adapted
 
     def _give_back(self, turn: Turn) -> Iterator[Step]:
-        one = turn.emptied
+        drain = turn.emptied
         if not turn.rests:
-            # HA brings its guests back by itself: the next node has to wait for that.
-            yield replace(_service(turn), settled=(disarmed_ha.quiet,), timeout=one.within, stable_for=_HA_ROUND)
-        yield from (stop_steps.start_step(guest, one.node, one.through) for guest in one.stops)
-        yield from (node_steps.home_step(migration, one.pve_names) for migration in one.migrations)
+            # HA brings its guests back by itself, and the next node must wait for that.
+            yield replace(_service(turn), settled=(disarmed_ha.quiet,), timeout=drain.within, stable_for=_HA_ROUND)
+        yield from (stop_steps.start_step(guest, drain.node, drain.through) for guest in drain.stops)
+        yield from (node_steps.home_step(migration, drain.pve_names) for migration in drain.migrations)
 
     def _reboot(self, turn: Turn, premise: Premise) -> Step:
         node = turn.emptied.node
@@ -225,7 +222,7 @@ class Reboot(Procedure[Premise]):
         )
 
     def measured(self, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
-        """Return which configuration files the upgrades have left as they were."""
+        """Return the modified configuration files that the upgrades have kept."""
         if not self.update:
             return ()
         return tuple(update_packages.kept_files(observe(frozenset({Section.PACKAGES})), self.nodes))
@@ -243,7 +240,7 @@ class Reboot(Procedure[Premise]):
         return notes, command
 
     def alternatives(self, step: str) -> tuple[str, ...]:
-        """Return what to do about a node that does not come back, or was not upgraded."""
+        """Return advice for a node that does not return or was not upgraded."""
         verb, _, node = step.partition("/")
         if verb != "reboot":
             return update_packages.what_apt_said(verb, (node,) if node else self.nodes)
@@ -255,16 +252,16 @@ class Reboot(Procedure[Premise]):
 
 
 class UpdateAndReboot(Reboot):
-    """The same with ``--update``: its plan reads what an upgrade would do, which costs every node a second."""
+    """A reboot with ``--update``. Its plan also simulates the upgrade, which takes about a second on each node."""
 
     __slots__ = ()
     reads: ClassVar[frozenset[Section]] = Reboot.reads | update_packages.READS
 
 
 def _service(turn: Turn) -> Step:
-    one = turn.emptied
-    step = node_steps.service_step(one.node, one.pve_names[one.node], one.through)
-    staying = f", except {listed(one.without_failback)} (failback is disabled)" if one.without_failback else ""
+    drain = turn.emptied
+    step = node_steps.service_step(drain.node, drain.pve_names[drain.node], drain.through)
+    staying = f", except {listed(drain.without_failback)} (failback is disabled)" if drain.without_failback else ""
     return replace(step, title=step.title + staying)
 
 
@@ -281,7 +278,7 @@ def _promises_after(turn: Turn, premise: Premise) -> tuple[GuestPromise, ...]:
 
 
 def _before_reboot(step: Step, turn: Turn) -> Step:
-    """Return a step that does not have to be done again after the reboot, where the run is resumed."""
+    """Return *step* so that a resumed run does not repeat it after the reboot."""
     done = partial(going_down.done_before, checks=step.done, node=turn.emptied.node, since=turn.boot)
     return replace(step, done=(done,))
 
@@ -294,9 +291,9 @@ def _with_lists(facts: ClusterFacts, turn: Turn) -> Turn:
 
 
 def turn_of(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Turn:
-    """Return how *node* is emptied, and what tells its next boot from this one."""
+    """Return the turn of *node*: its drain plan, and the boot ID by which its reboot is recognized."""
     found = emptied(facts, node, verdicts)
-    machine = next((one.machine.value for one in facts.responding_nodes if one.name == node), None)
+    machine = next((member.machine.value for member in facts.responding_nodes if member.name == node), None)
     if machine is None:
         raise Refused(f"the boot ID of {node} could not be read")
     return Turn(found, machine.boot_id, checks.in_maintenance(facts, node=node).met)

@@ -1,7 +1,8 @@
-"""``cluster.shutdown``: a whole site goes off in order. ``cluster.start`` brings back what its journal says has run.
+"""``cluster.shutdown``: power off the whole cluster in order. ``cluster.start`` reverses this from the journal.
 
-HA is disarmed first: nodes that lose quorum on the way would be reset by their watchdogs, and be on again. Its guests
-are ordinary ones from then on. Nobody is left who could take a lock in /etc/pve away: that goes before the first node.
+HA is disarmed first, because the watchdog would otherwise reset the nodes that lose quorum during the shutdown, and
+they would boot again. The HA guests are then shut down like other guests. The run's lock in /etc/pve is removed before
+the first node is powered off, because no node could remove it later.
 """
 
 from __future__ import annotations
@@ -52,17 +53,17 @@ READS = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on.
+    """The facts that the shutdown plan depends on.
 
     Attributes:
-        cluster: its name.
-        through: the node whose ``ha-manager`` is asked; empty where HA has nothing to be disarmed for.
-        guests: those that run: what ``cluster.start`` brings back.
-        boots: each node that goes off, with its boot id.
-        turns: the nodes in the order in which they go off; those of one turn go side by side.
-        monitors: the nodes with Ceph's monitors.
-        ceph: how Ceph is before; None where there is none.
-        services: the nodes whose HA services are stopped in this order, where the HA manager cannot be told.
+        cluster: the cluster's name.
+        through: the node that runs ``ha-manager``; empty if HA does not need to be disarmed.
+        guests: the running guests, which ``cluster.start`` starts again.
+        boots: the boot ID of each node that is powered off.
+        turns: the nodes in power-off order. The nodes of one turn are powered off in parallel.
+        monitors: the nodes that run Ceph monitors.
+        ceph: Ceph's state before the shutdown; None without Ceph.
+        services: the nodes whose HA services are stopped, in this order, if the CRM has no disarm command.
         kept_off: the stopped HA guests whose ``onboot`` option is cleared until ``cluster.start``.
     """
 
@@ -79,13 +80,13 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class ShutdownCluster(Procedure[Premise]):
-    """Shut all guests down, and switch all nodes off.
+    """Shut down all guests and power off all nodes.
 
     Attributes:
-        nodes: all that hosts.toml lists.
-        stop_rest: are guests stopped that do not shut down in their time?
-        here: the host name of the machine that this runs on.
-        key: what tells its tasks from those of other runs.
+        nodes: all nodes in hosts.toml.
+        stop_rest: force-stop the guests that do not shut down within their timeout.
+        here: the name of the host that pvefleet runs on.
+        key: distinguishes this run's tasks from those of other runs.
     """
 
     name: ClassVar[str] = "cluster.shutdown"
@@ -102,15 +103,13 @@ class ShutdownCluster(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return "shut down all guests and power off all nodes"
 
     def summary_of(self, premise: Premise) -> str:
-        """Return the same with numbers."""
         return f"shut down {count(len(premise.guests), 'guest')} and power off {count(len(premise.boots), 'node')}"
 
     def confirmation_text(self, premise: Premise) -> str:
-        """Return the cluster's name: nobody who is away can switch it on again."""
+        """Return the cluster's name, because an operator who is not on site may be unable to power it on again."""
         return premise.cluster
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
@@ -123,17 +122,14 @@ class ShutdownCluster(Procedure[Premise]):
         )
 
     def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
-        """Return how it comes back."""
         first = f" (first the Ceph monitor nodes: {listed(premise.monitors)})" if premise.monitors else ""
         return (f"to start the cluster again, power on the nodes{first} and run: {self.next_command}",)
 
     @property
     def next_command(self) -> str:
-        """What brings it back."""
         return f"{PROGRAM} cluster.start"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what speaks against it."""
         view = ha_view(facts, membership(facts))
         for node in facts.nodes:
             if not node.responded:
@@ -156,17 +152,16 @@ class ShutdownCluster(Procedure[Premise]):
                 yield SITE_HA_GAVE_UP.finding(service.sid, f"HA resource {service.sid} is in the error state")
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
-        """Return the guests that are shut down, the first ones first."""
+        """Return the rows of the guests in the order in which they are shut down."""
         groups = reversed(start_groups(_site_guests(facts)))
         rows = (
-            GuestMove(one.vmid, one.name, one.node, "", None, None, False, "", (), how=SHUT_DOWN)
+            GuestMove(guest.vmid, guest.name, guest.node, "", None, None, False, "", (), how=SHUT_DOWN)
             for group in groups
-            for one in group.guests
+            for guest in group.guests
         )
         return (*rows, *autostart.rows(facts))
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return what runs, and the order of the nodes."""
         boots = {node.name: node.machine.value.boot_id for node in facts.responding_nodes if node.machine.value}
         unknown = next((node.name for node in facts.responding_nodes if node.name not in boots), "")
         if unknown or not boots:
@@ -194,18 +189,18 @@ class ShutdownCluster(Procedure[Premise]):
         )
 
     def _standing(self, facts: ClusterFacts) -> str:
-        """Return the node that this runs on, or nothing."""
+        """Return the node that pvefleet runs on, or an empty string."""
         hosts = {node.machine.value.hostname: node.name for node in facts.responding_nodes if node.machine.value}
         return hosts.get(self.here, "")
 
     @property
     def optional_for_undo(self) -> tuple[str, ...]:
-        """All nodes: they go off one after another."""
+        """All nodes, because they are powered off one after another."""
         return self.nodes
 
     @property
     def switched_off(self) -> tuple[str, ...]:
-        """All nodes: each has given its lease up."""
+        """All nodes. Each has released its lease."""
         return self.nodes
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
@@ -226,21 +221,21 @@ class ShutdownCluster(Procedure[Premise]):
             yield _until_off(replace(step, temporary=True, undo=back), premise)
 
     def _ceph(self, premise: Premise) -> Iterator[Step]:
-        """Yield what Ceph is told, once nobody uses it any more."""
+        """Yield the step that sets ``noout``, which runs once no guest uses Ceph any more."""
         if premise.ceph is not None and not premise.ceph.noout:
             yield _until_off(ceph_steps.noout_step(premise.ceph.through, by=self.name), premise)
 
     def _guests(self, premise: Premise) -> Iterator[Step]:
-        gate = _disarm_step(premise).done if any(one.ha for one in premise.guests) else ()
+        gate = _disarm_step(premise).done if any(guest.ha for guest in premise.guests) else ()
         for group in reversed(start_groups(premise.guests)):
             yield site_steps.shutdown_step(group, premise.boots, force=self.stop_rest, gate=gate, key=self.key)
 
     def _off(self, premise: Premise) -> Iterator[Step]:
         yield _until_off(site_steps.idle_step(premise.boots), premise)
-        left = [name for turn in premise.turns for name in turn]
+        remaining = [name for turn in premise.turns for name in turn]
         for number, turn in enumerate(premise.turns, 1):
-            yield site_steps.off_step(str(number), turn, tuple(left), premise.boots)
-            left = [name for name in left if name not in turn]
+            yield site_steps.off_step(str(number), turn, tuple(remaining), premise.boots)
+            remaining = [name for name in remaining if name not in turn]
 
 
 def _disarm_step(premise: Premise) -> Step:
@@ -248,32 +243,32 @@ def _disarm_step(premise: Premise) -> Step:
 
 
 def _until_off(step: Step, premise: Premise) -> Step:
-    """Return a step of which nobody asks any more whether it is done, once the first nodes are off."""
+    """Return *step* so that it counts as done once the first nodes are off."""
     done = partial(site_checks.before_off, checks=step.done, nodes=premise.turns[0], boots=premise.boots)
     return replace(step, done=(done,))
 
 
 def _running(facts: ClusterFacts) -> tuple[Guest, ...]:
-    return tuple(one for one in guest_inventory(facts).guests if one.state is GuestState.RUNNING)
+    return tuple(guest for guest in guest_inventory(facts).guests if guest.state is GuestState.RUNNING)
 
 
 def _site_guests(facts: ClusterFacts) -> tuple[SiteGuest, ...]:
-    """Return the guests that run, each with what HA is to do with it."""
+    """Return the running guests, each with its HA settings."""
     resources = ha_view(facts, membership(facts)).resources or {}
     found = []
-    for one in _running(facts):
-        resource = resources.get(sid(one))
+    for guest in _running(facts):
+        resource = resources.get(sid(guest))
         ha = settings_of(resource) if resource is not None and resource.state != IGNORED else None
-        found.append(SiteGuest(one.vmid, one.type, one.node, one.name or "", startup_of(one.conf), ha))
+        found.append(SiteGuest(guest.vmid, guest.type, guest.node, guest.name or "", startup_of(guest.conf), ha))
     return tuple(found)
 
 
 def _turns(nodes: tuple[str, ...], monitors: tuple[str, ...], here: str) -> tuple[tuple[str, ...], ...]:
-    """Return the nodes in the order in which they go off: Ceph's monitors late, one node alone at the very end.
+    """Return the nodes in power-off order: Ceph monitors late, and one node alone at the very end.
 
-    That is the one that the command runs on. As long as one is there, it says that the others have gone.
+    The last node is the one that pvefleet runs on, if any. It confirms that the other nodes have left the cluster.
     """
     last = here or (monitors or nodes)[-1]
     others = tuple(name for name in nodes if name not in (*monitors, last))
-    watching = tuple(name for name in nodes if name in monitors and name != last)
-    return tuple(filter(None, (others, watching, (last,))))
+    monitor_nodes = tuple(name for name in nodes if name in monitors and name != last)
+    return tuple(filter(None, (others, monitor_nodes, (last,))))

@@ -1,4 +1,4 @@
-"""``node.shutdown``: a node is emptied and switched off. Once it is on again, ``node.undrain`` gives it back all."""
+"""``node.shutdown``: drain a node and power it off. After its next boot, ``node.undrain`` returns its guests."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _OFF = 600.0
 
 @dataclass(frozen=True, slots=True)
 class Shutdown(Procedure[Emptied]):
-    """Empty a node and switch it off. The options are those of :class:`pvefleet.drain.reboot_nodes.Reboot`."""
+    """Drain a node and power it off. The options are those of :class:`pvefleet.drain.reboot_nodes.Reboot`."""
 
     name: ClassVar[str] = "node.shutdown"
     depends_on: ClassVar[tuple[str, ...]] = ("quorum", "version", "guest_processes")
@@ -41,45 +41,40 @@ class Shutdown(Procedure[Emptied]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"drain and power off {self.node}"
 
     @property
     def wish(self) -> Wish:
-        """What the operator allows."""
+        """The operator's drain options."""
         return Wish(self.stop_rest, self.eject)
 
     @property
     def optional_for_undo(self) -> tuple[str, ...]:
-        """The node: it is off in the end."""
+        """The node, because it is off at the end."""
         return (self.node,)
 
     @property
     def switched_off(self) -> tuple[str, ...]:
-        """The node: it has given its lease up."""
+        """The node. It has released its lease."""
         return (self.node,)
 
     @property
     def afterwards(self) -> tuple[str, ...]:
-        """How it gets back what was there."""
         return (
             f"{self.node} stays in maintenance mode; after you power it on, run: {PROGRAM} node.undrain {self.node}",
         )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what speaks against it."""
         yield from going_down.findings(facts, (self.node,), self.wish, here=self.here, command=(self.name, self.node))
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
-        """Return what becomes of each guest of the node."""
         return plan_rows(facts, (self.node,), self.wish)
 
     def premise(self, facts: ClusterFacts) -> Emptied:
-        """Return who goes, and who is shut down."""
         return emptied(facts, self.node, guest_verdicts(facts, self.node, self.wish))
 
     def lanes(self, premise: Emptied) -> Iterator[Lane]:
-        """Yield one lane: it goes down once everybody has left."""
+        """Yield one lane, which powers the node off once all guests have left."""
         by = f"{self.name} {self.node}"
         noout = ceph_steps.noout_of(self.node, premise.through, by=by, accepted=self.accepted)
         stops = {f"stop/{guest.vmid}" for guest in premise.stops}
@@ -102,9 +97,10 @@ class Shutdown(Procedure[Emptied]):
         return stop_steps.recovery((premise,), acted)
 
     def measured(self, premise: Emptied, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
-        """Return that ``noout`` stays, where it was set for this."""
+        """Return a note that ``noout`` stays set, if this run has set it."""
         return tuple(
-            f"{one.message}. {one.fix}" for one in ceph_health.standing_findings(observe(ceph_steps.BACK_READS))
+            f"{finding.message}. {finding.fix}"
+            for finding in ceph_health.standing_findings(observe(ceph_steps.BACK_READS))
         )
 
     def _off(self, premise: Emptied) -> Step:

@@ -1,7 +1,7 @@
-"""Checks for a site that goes off as a whole, and comes back: who is off, what still runs, who is there again.
+"""Checks for shutting down and starting the whole cluster: which nodes are off or back, and what is running.
 
-Quorum goes on the way, and with it the others' word for a node. One is off that neither answers nor is a member for
-anybody who does; one that has booted since was off.
+Quorum is lost during the shutdown, so no quorate view of a node's state exists. A node counts as off if it does not
+respond and no responding node has it in its membership. A node with a new boot ID has been off.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.guests.guest_marks import WORDS
 
 Boots = Mapping[str, str]
-"""Each node's boot id before the site went off."""
+"""Each node's boot ID before the shutdown."""
 
 
 def went_off(facts: ClusterFacts, *, nodes: Collection[str], boots: Boots) -> Verdict:
-    """Are these nodes off, or have they been since?"""
+    """Check that these nodes are off, or have been off since the shutdown began."""
     for name in nodes:
         node = _node(facts, name)
         if node is None:
@@ -37,18 +37,18 @@ def went_off(facts: ClusterFacts, *, nodes: Collection[str], boots: Boots) -> Ve
 
 
 def before_off(facts: ClusterFacts, *, checks: tuple[Check, ...], nodes: Collection[str], boots: Boots) -> Verdict:
-    """Do the checks of a step hold that comes before *nodes* go off? Once they have, nobody asks any more."""
+    """Check a step that precedes the power-off of *nodes*. The step counts as done once they have been off."""
     return MET if went_off(facts, nodes=nodes, boots=boots).met else first_unmet(checks, facts)
 
 
 def all_answer(facts: ClusterFacts, *, nodes: Collection[str]) -> Verdict:
-    """Does every one of these nodes answer? What runs on one that does not is not known."""
-    away = next((name for name in nodes if _node(facts, name) is None), "")
-    return unmet(f"{away} is unreachable") if away else MET
+    """Check that all of these nodes respond. It is unknown what is running on a node that does not."""
+    unreachable = next((name for name in nodes if _node(facts, name) is None), "")
+    return unmet(f"{unreachable} is unreachable") if unreachable else MET
 
 
 def nothing_runs(facts: ClusterFacts, *, nodes: Collection[str], boots: Boots) -> Verdict:
-    """Does no guest run on these nodes, and no task work there? On those that are off, nothing does."""
+    """Check that no guest and no task is running on these nodes. Nodes that are off pass."""
     for name in nodes:
         verdict = checks.nothing_runs(facts, node=name)
         if not (verdict.met or went_off(facts, nodes=(name,), boots=boots).met):
@@ -57,14 +57,14 @@ def nothing_runs(facts: ClusterFacts, *, nodes: Collection[str], boots: Boots) -
 
 
 def watchdogs_released(facts: ClusterFacts) -> Verdict:
-    """Does nobody hold a watchdog on any node that is there? Without quorum it resets its node, which is on again."""
+    """Check that no responding node has an armed watchdog, which would reset the node when quorum is lost."""
     released = cluster_health.released_nodes(facts)
     armed = next((node.name for node in facts.responding_nodes if node.name not in released), "")
     return unmet(cluster_health.watchdog_said(facts, armed)) if armed else MET
 
 
 def shut_down(facts: ClusterFacts, *, guests: Sequence[SiteGuest], boots: Boots) -> Verdict:
-    """Is every one of these guests off? Where some do not shut down, that is said once the others are."""
+    """Check that all of these guests are off. Failed shutdowns are reported once the other guests are off."""
     waiting, failed = [], []
     for guest in guests:
         if went_off(facts, nodes=(guest.node,), boots=boots).met:
@@ -85,12 +85,12 @@ def shut_down(facts: ClusterFacts, *, guests: Sequence[SiteGuest], boots: Boots)
 
 
 def started(facts: ClusterFacts, *, guests: Sequence[SiteGuest], key: str) -> Verdict:
-    """Does every one of these guests run, or is it known why not? Then nobody behind them has to wait any longer."""
+    """Check that each guest is running or has failed to start, so that the next group can start."""
     return _running(facts, guests, key, strict=False)
 
 
 def all_run(facts: ClusterFacts, *, guests: Sequence[SiteGuest], key: str) -> Verdict:
-    """Does every one of these guests run?"""
+    """Check that all of these guests are running."""
     return _running(facts, guests, key, strict=True)
 
 
@@ -113,17 +113,17 @@ def _running(facts: ClusterFacts, guests: Sequence[SiteGuest], key: str, *, stri
 
 
 def start_task(guest: SiteGuest, key: str) -> str:
-    """Return the name under which its node knows that a guest is started; what failed in another run says nothing."""
+    """Return the name of a guest's start task. *key* separates it from failed tasks of other runs."""
     return f"start-{guest.vmid}{key and '-'}{key}"
 
 
 def called(guest: SiteGuest) -> str:
-    """Return what an operator knows a guest by."""
+    """Return a guest's label in messages: ``VM 100 on pve01``."""
     return f"{WORDS[guest.type]} {guest.vmid} on {guest.node}"
 
 
 def together(facts: ClusterFacts, *, but: Collection[str] = ()) -> Verdict:
-    """Are all nodes *but* those there, members of one ring with quorum, linked, and does /etc/pve take writes there?"""
+    """Check that all nodes except *but* respond, form one quorate and connected membership, and can write /etc/pve."""
     members = membership(facts)
     everyone = {peer.nodeid for peer in members.peers if peer.name not in but}
     if not everyone:
@@ -135,11 +135,11 @@ def together(facts: ClusterFacts, *, but: Collection[str] = ()) -> Verdict:
         if node is None:
             return unmet(f"{peer.name} is not reachable yet")
         status = node.quorum.value
-        away = sorted(everyone - {one.nodeid for one in status.members}) if status else []
+        missing = sorted(everyone - {member.nodeid for member in status.members}) if status else []
         if status is None:
             return unmet(f"corosync on {peer.name} is not responding yet")
-        if away:
-            return unmet(f"{members.name_of(away[0])} is not in the corosync membership of {peer.name} yet")
+        if missing:
+            return unmet(f"{members.name_of(missing[0])} is not in the corosync membership of {peer.name} yet")
         if not status.quorate:
             return unmet(f"{peer.name} is not quorate yet")
         writable = cluster_health.pmxcfs_writable(facts, node=peer.name)
@@ -150,11 +150,11 @@ def together(facts: ClusterFacts, *, but: Collection[str] = ()) -> Verdict:
 
 
 def _node(facts: ClusterFacts, name: str) -> NodeFacts | None:
-    return next((one for one in facts.responding_nodes if one.name == name), None)
+    return next((node for node in facts.responding_nodes if node.name == name), None)
 
 
 def _runs(facts: ClusterFacts, guest: SiteGuest) -> bool | None:
-    """Does the guest run on its node? None where that was not seen."""
+    """Return whether the guest is running on its node, or None if that is unknown."""
     node = _node(facts, guest.node)
     found = node.guest_processes.value if node and node.guest_processes else None
     return None if found is None else guest.vmid in found.of(guest.type)

@@ -1,4 +1,4 @@
-"""``cluster.shutdown`` and ``cluster.start``: from a command line, and the last shutdown's journal, to procedures."""
+"""``cluster.shutdown`` and ``cluster.start``: build the procedures, the latter from the last shutdown's journal."""
 
 from __future__ import annotations
 
@@ -27,29 +27,29 @@ from pvefleet.power.power_on_command import power
 from pvefleet.views.present import present_aside
 
 Recorded = tuple[KnownRun, Premise]
-"""A shutdown, and what its plan rested on."""
+"""A ``cluster.shutdown`` run and its premise."""
 
 _TAKEN_BACK = frozenset({RunState.UNDONE, RunState.CLEANED, RunState.REFUSED})
 _PAUSE = 10.0
 
 
 def shutdown(fleet: Fleet, *, stop_rest: bool) -> ShutdownCluster:
-    """Return the procedure that switches the whole cluster off."""
+    """Return the procedure that powers off the whole cluster."""
     _require_whole(fleet, "cluster.shutdown", "node.shutdown")
     nodes = tuple(entry.name for entry in fleet.entries)
     return ShutdownCluster(nodes, stop_rest=stop_rest, here=fleet.environment.hostname(), key=_key(fleet))
 
 
 def start(fleet: Fleet, minutes: str, options: ChangeOptions) -> PlanReport | RunReport:
-    """Wait for the nodes, so many *minutes* at most, and start what ran before the last shutdown."""
+    """Wait up to *minutes* for the nodes, then start the guests that were running before the last shutdown."""
     _require_whole(fleet, "cluster.start", "node.undrain")
     if not minutes.isdecimal():
         raise UsageError(f"--wait requires a whole number of minutes, not {minutes!r}")
     known = copies.look(site_of(fleet))
     recorded = last_shutdown(known.runs)
-    if away := _missed([name for name, _ in known.unread], recorded, options):
-        _wait(fleet, away, recorded, 60.0 * int(minutes), options)
-        # Those who were waited for may know more: that the shutdown has come to its end.
+    if missing := _missed([name for name, _ in known.unread], recorded, options):
+        _wait(fleet, missing, recorded, 60.0 * int(minutes), options)
+        # The nodes that have now responded may have a journal that records the end of the shutdown.
         recorded = last_shutdown(copies.look(site_of(fleet)).runs)
     if recorded and not options.plan:
         _close(fleet, *recorded, options)
@@ -63,18 +63,18 @@ def _require_whole(fleet: Fleet, task: str, single: str) -> None:
 
 
 def last_shutdown(known: Iterable[KnownRun]) -> Recorded | None:
-    """Return the last shutdown of the cluster that was not taken back, and that it has not come back from since."""
+    """Return the last cluster shutdown, unless it was reverted or a ``cluster.start`` has completed since."""
     for run in known:
-        now = state(run.entries)
-        if run.header.procedure == StartCluster.name and now is RunState.DONE:
+        run_state = state(run.entries)
+        if run.header.procedure == StartCluster.name and run_state is RunState.DONE:
             return None
-        if run.header.procedure == ShutdownCluster.name and now not in _TAKEN_BACK:
+        if run.header.procedure == ShutdownCluster.name and run_state not in _TAKEN_BACK:
             return run, decode(Premise, json.loads(run.header.premise))
     return None
 
 
 def started(last: Recorded | None, key: str) -> StartCluster:
-    """Return the procedure that starts what ran before the *last* shutdown. HA that was disarmed before stays so."""
+    """Return the procedure that reverses the *last* shutdown. If HA was disarmed before it, HA stays disarmed."""
     if last is None:
         return StartCluster(key=key)
     run, before = last
@@ -95,20 +95,20 @@ def _key(fleet: Fleet) -> str:
 
 
 def _missed(away: Sequence[str], last: Recorded | None, options: ChangeOptions) -> list[str]:
-    """Return those that are waited for: not those that were away before, or are left out, as was accepted."""
-    accepts = [one for one in read_accepts(options.accept) if one.code == SITE_NODE_SILENT.code]
-    left_out = {name for name in away for one in accepts if one.subject in ("", name)}
+    """Return the nodes to wait for, without those that were offline before the shutdown or were accepted as absent."""
+    accepts = [accept for accept in read_accepts(options.accept) if accept.code == SITE_NODE_SILENT.code]
+    left_out = {name for name in away for accept in accepts if accept.subject in ("", name)}
     return [name for name in away if name not in left_out and (last is None or name in last[1].boots)]
 
 
 def _wait(fleet: Fleet, away: Sequence[str], last: Recorded | None, seconds: float, options: ChangeOptions) -> None:
-    """Switch the nodes on that have a BMC, say which others are to be switched on, and wait until all answer.
+    """Power on the nodes that have a BMC, ask the operator to power on the others, and wait until all respond.
 
-    A machine that has not run the *last* shutdown learns of it by the first node that does.
+    A workstation that did not run the *last* shutdown reads its journal from the first node that responds.
     """
     monitors = last[1].monitors if last else ()
     away = sorted(away, key=lambda name: name not in monitors)
-    first, others = [one for one in away if one in monitors], [one for one in away if one not in monitors]
+    first, others = [name for name in away if name in monitors], [name for name in away if name not in monitors]
     order = f"{listed(first)} (Ceph monitors) first, then {listed(others)}" if first and others else listed(away)
     environment = fleet.environment
     if options.plan or not (options.yes or environment.interactive):
@@ -124,16 +124,17 @@ def _wait(fleet: Fleet, away: Sequence[str], last: Recorded | None, seconds: flo
                 hint=f"to continue without {away[0]}, add --accept {SITE_NODE_SILENT}:{away[0]}=REASON",
             )
         environment.pause(_PAUSE)
-        there = {node.name for node in fleet.facts().responding_nodes}
-        last = last or (last_shutdown(copies.look(site_of(fleet)).runs) if there else None)
-        away = _missed([name for name in away if name not in there], last, options)
+        responding = {node.name for node in fleet.facts().responding_nodes}
+        last = last or (last_shutdown(copies.look(site_of(fleet)).runs) if responding else None)
+        away = _missed([name for name in away if name not in responding], last, options)
 
 
 def _switch_on(fleet: Fleet, away: Sequence[str], last: Recorded | None, options: ChangeOptions) -> list[str]:
-    """Switch on those of the nodes *away* that have a BMC, and return those that are left to hands.
+    """Power on the nodes in *away* that have a BMC, and return the nodes that must be powered on by hand.
 
-    Each passes what ``node.power on`` asks for. While no node answers, nobody can say that quorum was not set by hand
-    since; that all were switched off together says the journal of the shutdown.
+    Each node must pass the checks of ``node.power on``. While no node responds, it cannot be checked that the expected
+    votes were not lowered. That risk is accepted if the shutdown's journal shows that all nodes were powered off
+    together.
     """
     entries = {entry.name: entry for entry in fleet.entries}
     able = [name for name in away if entries[name].bmc is not None]
@@ -143,11 +144,14 @@ def _switch_on(fleet: Fleet, away: Sequence[str], last: Recorded | None, options
     vouched = last[0].header.id if last and len(away) == len(entries) else ""
     left = [name for name in away if name not in able]
     for name in able:
-        one, doubt = replace(fleet, targets=(entries[name],), named=True), f"{EXPECTED_VOTES_SET_BY_HAND}:{name}"
+        single_node, doubt = (
+            replace(fleet, targets=(entries[name],), named=True),
+            f"{EXPECTED_VOTES_SET_BY_HAND}:{name}",
+        )
         try:
-            refusals = power(one, "on", confirm="", plan=True).refusals if vouched else ()
+            refusals = power(single_node, "on", confirm="", plan=True).refusals if vouched else ()
             accept = [f"{doubt}=run {vouched} powered off all nodes"] if doubt in refusals else []
-            power(one, "on", confirm=name, plan=False, accept=accept)
+            power(single_node, "on", confirm=name, plan=False, accept=accept)
         except PvefleetError as error:
             present_aside(f"could not power on {name}: {error.message}")
             left.append(name)
@@ -155,9 +159,9 @@ def _switch_on(fleet: Fleet, away: Sequence[str], last: Recorded | None, options
 
 
 def _close(fleet: Fleet, run: KnownRun, before: Premise, options: ChangeOptions) -> None:
-    """Bring the shutdown's run to its end, once all nodes were off: whoever saw that could tell no node.
+    """Close the shutdown's run if all nodes have been off. Its process could not record the end on any node.
 
-    Nothing is done by that. One that has stopped midway stays open, and keeps this out.
+    This changes nothing in the cluster. A shutdown that stopped midway stays open and blocks ``cluster.start``.
     """
     if run.closed:
         return

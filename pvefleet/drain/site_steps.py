@@ -1,4 +1,4 @@
-"""Steps of a site that goes off as a whole, and comes back: guests by groups, on all nodes side by side, then nodes."""
+"""Steps that shut down and start the whole cluster: guests group by group on all nodes in parallel, then nodes."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ from pvefleet.guests.guest_lanes import PlacedGuest
 OFF_READS = frozenset({Section.GUESTS, Section.HA, Section.GUEST_MARKS})
 _OFF = 600.0
 _TASKS_END = 900.0
-"""Seconds for which a task is waited for that still works on a node."""
+"""Seconds to wait for a task that is still running on a node."""
 _SECONDS = 15.0
 _SILENT = 5.0
-"""Seconds for which the nodes must stay silent."""
+"""Seconds for which the nodes must stay unresponsive after a power-off, or the membership stable after a start."""
 
-# It stays in /etc/pve over the time without power, and without quorum nobody can take it away.
+# The run's lock would survive the power-off in /etc/pve, and it cannot be removed without quorum.
 _UNLOCK = f"""\
 IFS='\t' read -r run _ <{BASE}/lease && [ "$(timeout 3 cat {CLUSTER_LOCK}/owner 2>/dev/null)" = "$run" ] || exit 0
 timeout 5 rm -f {CLUSTER_LOCK}/owner
@@ -36,7 +36,8 @@ timeout 5 rmdir {CLUSTER_LOCK}
 """
 
 
-# Who sees the last node go off can tell no other one: it has the run's end in its own journal.
+# After the last node is off, no node can be told that the run has ended. So the last node records the end in its own
+# journal.
 _END = Entry(0, 10**6, "AT", "", RunState.DONE, "the last node went off").line.replace(":0,", ":'$epoch',", 1)
 _CLOSE = f"""\
 IFS='\t' read -r run epoch _ <{BASE}/lease || exit 0
@@ -45,14 +46,14 @@ echo '{_END}' | sed "s/AT/$(date -u +%FT%TZ)/" >>"{BASE}/runs/$run/journal"
 
 
 def shutdown_step(group: StartGroup, boots: Boots, *, force: bool, gate: Sequence[Check], key: str) -> Step:
-    """Return the step that shuts a group down; taken back, it is started again.
+    """Return the step that shuts a group down. Its undo starts the group again.
 
     Args:
-        group: its guests.
-        boots: each node's boot id.
-        force: is a guest stopped that does not shut down in its time?
-        gate: what else has to hold before.
-        key: what tells the tasks of its undo from those of others.
+        group: the guests.
+        boots: each node's boot ID.
+        force: stop a guest that does not shut down within its timeout.
+        gate: additional gates.
+        key: distinguishes the tasks of the undo from those of other runs.
     """
     guests = group.guests
     step = start_stop.stop_step(
@@ -68,12 +69,12 @@ def shutdown_step(group: StartGroup, boots: Boots, *, force: bool, gate: Sequenc
 
 
 def start_step(group: StartGroup, *, key: str, last: bool = False) -> Step:
-    """Return the step that starts a group; one guest that does not start keeps nobody else.
+    """Return the step that starts a group. A guest that fails to start does not block the others.
 
     Args:
-        group: its guests.
-        key: what tells its tasks from those of other runs.
-        last: does no group come after it, which would have to wait for as long as ``up=`` says?
+        group: the guests.
+        key: distinguishes the step's tasks from those of other runs.
+        last: no group follows, so the ``up=`` delay is skipped.
     """
     guests = group.guests
     step = start_stop.start_step(
@@ -103,7 +104,7 @@ def _place(guest: SiteGuest) -> PlacedGuest:
 
 
 def idle_step(boots: Boots) -> Step:
-    """Return the last look at all nodes. After it, one that is silent may be one that was switched off."""
+    """Return the final check of all nodes. After it, an unresponsive node may be one that this run has powered off."""
     idle = (
         partial(site_checks.all_answer, nodes=tuple(boots)),
         partial(site_checks.nothing_runs, nodes=tuple(boots), boots=boots),
@@ -123,16 +124,16 @@ def idle_step(boots: Boots) -> Step:
 
 
 def off_step(name: str, nodes: Sequence[str], left: Sequence[str], boots: Boots) -> Step:
-    """Return the step that switches *nodes* off, side by side.
+    """Return the step that powers off *nodes* in parallel.
 
     Args:
-        name: behind ``off/`` in its id.
-        nodes: which.
-        left: all that are still on before it, these included.
-        boots: each node's boot id.
+        name: the part of the step id after ``off/``.
+        nodes: the nodes to power off.
+        left: all nodes that are still on before the step, including *nodes*.
+        boots: each node's boot ID.
     """
     stay = tuple(node for node in left if node not in nodes)
-    all_there = (partial(site_checks.all_answer, nodes=stay),) if len(left) == len(boots) else ()
+    all_respond = (partial(site_checks.all_answer, nodes=stay),) if len(left) == len(boots) else ()
     note = "record the end of the run in its journal"
     end = Command(nodes[-1], ("/bin/sh", "-c", _CLOSE, "pvefleet-close"), _SECONDS, note=note)
     return Step(
@@ -140,7 +141,7 @@ def off_step(name: str, nodes: Sequence[str], left: Sequence[str], boots: Boots)
         title=f"power off {listed(nodes)}",
         reads=OFF_READS,
         gate=(
-            *all_there,
+            *all_respond,
             partial(site_checks.nothing_runs, nodes=left, boots=boots),
             site_checks.watchdogs_released,
         ),
@@ -158,7 +159,7 @@ def off_step(name: str, nodes: Sequence[str], left: Sequence[str], boots: Boots)
 
 
 def together_step(away: Sequence[str]) -> Step:
-    """Return the step that waits for the nodes, *away* left out: members, linked, with a writable /etc/pve."""
+    """Return the step that waits until all nodes except *away* are connected members with a writable /etc/pve."""
     return Step(
         id="together",
         title="wait for quorum, the corosync links and a writable /etc/pve",

@@ -1,7 +1,7 @@
-"""``cluster.start``: a site is on again. What ran before it went off runs again, and HA is armed.
+"""``cluster.start``: after the nodes are powered on, start the guests that were running before, and arm HA.
 
-Guests are told apart by who starts them: HA its own once it is armed, the nodes those with ``onboot: 1`` while they
-boot, this run the rest, in startup order. Each step is complete by itself: what has failed can be had by a new run.
+HA starts its guests once it is armed, and the nodes start the guests with ``onboot: 1`` while they boot. This run
+starts the rest, in startup order. Each step is complete by itself, so a new run can retry whatever has failed.
 """
 
 from __future__ import annotations
@@ -42,14 +42,14 @@ _CEPH = 900.0
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on.
+    """The facts that the start plan depends on.
 
     Attributes:
-        through: the node whose ``ha-manager`` arms HA; empty where it is armed, or was disarmed before.
-        guests: those that this run starts, unless they run by then.
-        by_ha: those that HA starts.
-        ceph: how Ceph was before the site went off; None where there is none.
-        services: the nodes whose HA services are started for that, where they were stopped.
+        through: the node that runs ``ha-manager`` to arm HA; empty if HA is armed or was disarmed before the shutdown.
+        guests: the guests that this run starts, unless they are running by then.
+        by_ha: the guests that HA starts.
+        ceph: Ceph's state before the shutdown; None without Ceph.
+        services: the nodes whose stopped HA services are started to arm HA.
         kept_off: the guests whose ``onboot`` option is restored.
     """
 
@@ -63,16 +63,17 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class StartCluster(Procedure[Premise]):
-    """Start what ran before the site went off.
+    """Start the guests that were running before the cluster was shut down.
 
     Attributes:
-        ran: what ran then, by the journal of ``cluster.shutdown``; None where there is none.
-        since: when that was.
-        arms: is HA armed in the end? Not where somebody had disarmed it before the shutdown.
-        through: the node that the shutdown has disarmed HA through: while the nodes boot none takes orders yet.
-        services: the nodes whose HA services it had stopped.
-        ceph: how Ceph was then; None where there is none.
-        key: what tells its tasks from those of other runs.
+        ran: those guests, from the journal of ``cluster.shutdown``; None if there is no journal.
+        since: when that shutdown began.
+        arms: arm HA at the end. False if HA was already disarmed before the shutdown.
+        through: the node through which the shutdown disarmed HA. It is used while the nodes are booting and none
+            accepts HA commands yet.
+        services: the nodes whose HA services the shutdown has stopped.
+        ceph: Ceph's state before the shutdown; None without Ceph.
+        key: distinguishes this run's tasks from those of other runs.
         kept_off: the guests whose ``onboot`` option the shutdown has cleared.
     """
 
@@ -93,20 +94,18 @@ class StartCluster(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         if self.ran is None:
             return "start the guests that have onboot enabled"
         return f"start the guests that were running before the cluster shutdown{self.since and f' at {self.since}'}"
 
     @property
     def nothing_to_do_reason(self) -> str:
-        """Why nothing has to be done."""
         return (
             "the cluster is quorate, all guests that were running before are running, and HA is in its previous state"
         )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield who is not there, and that nobody knows what ran."""
+        """Yield the unreachable nodes, and a finding if no shutdown is recorded."""
         for node in facts.nodes:
             if not node.responded:
                 yield SITE_NODE_SILENT.finding(node.name, f"{node.name} is unreachable")
@@ -116,23 +115,22 @@ class StartCluster(Procedure[Premise]):
 
     @property
     def _away(self) -> tuple[str, ...]:
-        """The nodes that are left out, as was accepted."""
-        keys = (one.partition(":") for one in self.accepted)
+        """The unreachable nodes that the operator has accepted to leave out."""
+        keys = (key.partition(":") for key in self.accepted)
         return tuple(subject for code, _, subject in keys if code == SITE_NODE_SILENT.code)
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
-        """Return what becomes of each guest that ran before."""
-        places = {one.vmid: one for one in guest_inventory(facts).guests}
+        places = {guest.vmid: guest for guest in guest_inventory(facts).guests}
         managed = self._managed(facts)
         rows = []
         for guest in self._wanted(facts):
-            there = places.get(guest.vmid)
+            current = places.get(guest.vmid)
             why = how = ""
-            if there is None:
+            if current is None:
                 why = "the guest no longer exists"
-            elif there.node != guest.node and guest.vmid not in managed:
-                why = f"the guest was moved to {there.node} after the shutdown"
-            elif there.state is GuestState.RUNNING:
+            elif current.node != guest.node and guest.vmid not in managed:
+                why = f"the guest was moved to {current.node} after the shutdown"
+            elif current.state is GuestState.RUNNING:
                 how = "runs already"
             else:
                 how = "started by HA" if guest.vmid in managed else "started"
@@ -140,22 +138,22 @@ class StartCluster(Procedure[Premise]):
         return tuple(rows)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return who is started by whom. Who runs already is no part of it: that changes while nodes boot."""
+        """Return which guests this run and HA start. Run states are left out, because they change while nodes boot."""
         inventory = guest_inventory(facts)
         if not inventory.known:
             raise Refused("the guest list could not be read", hint=f"{PROGRAM} cluster.status")
         ha = ArmHa().premise(facts)
-        places, managed = {one.vmid: one.node for one in inventory.guests}, self._managed(facts)
-        there = [
+        places, managed = {guest.vmid: guest.node for guest in inventory.guests}, self._managed(facts)
+        present = [
             guest for guest in self._wanted(facts) if guest.vmid in places and places[guest.vmid] not in self._away
         ]
-        # What the shutdown has disarmed is armed, whatever a node says that is still booting.
+        # If the shutdown has disarmed HA, arm it regardless of what a node that is still booting reports.
         arms = self.arms and (ha.disarmed or self.ran is not None)
         return Premise(
             through=(ha.through or self.through) if arms else "",
             services=(ha.services or self.services) if arms else (),
-            guests=tuple(one for one in there if one.vmid not in managed and places[one.vmid] == one.node),
-            by_ha=tuple(one for one in there if managed.get(one.vmid) == STARTED),
+            guests=tuple(guest for guest in present if guest.vmid not in managed and places[guest.vmid] == guest.node),
+            by_ha=tuple(guest for guest in present if managed.get(guest.vmid) == STARTED),
             ceph=self.ceph,
             kept_off=tuple(
                 SiteGuest(guest.vmid, guest.type, guest.node, guest.name or "")
@@ -165,35 +163,35 @@ class StartCluster(Procedure[Premise]):
         )
 
     def _wanted(self, facts: ClusterFacts) -> tuple[SiteGuest, ...]:
-        """Return what ran before; where nobody knows, what is to start with its node."""
+        """Return the guests that were running before or, if that is unknown, the guests with ``onboot: 1``."""
         if self.ran is not None:
             return self.ran
         return tuple(
-            SiteGuest(one.vmid, one.type, one.node, one.name or "", startup_of(one.conf))
-            for one in guest_inventory(facts).guests
-            if autostart.starts_with_node(one)
+            SiteGuest(guest.vmid, guest.type, guest.node, guest.name or "", startup_of(guest.conf))
+            for guest in guest_inventory(facts).guests
+            if autostart.starts_with_node(guest)
         )
 
     def _managed(self, facts: ClusterFacts) -> Mapping[int, str]:
-        """Return the guests that HA looks after once it is armed, each with the state that it wants.
+        """Return the guests that HA manages once it is armed, each with its requested state.
 
-        Where its services were stopped, it is to ignore them until then.
+        If the HA services were stopped, the resources are ``ignored`` until then, so their recorded states are used.
         """
         if not self.arms and ArmHa().premise(facts).disarmed:
             return {}
-        before = {one.vmid: one.ha.state for one in self.ran or () if one.ha is not None}
+        before = {guest.vmid: guest.ha.state for guest in self.ran or () if guest.ha is not None}
         resources = ha_view(facts, membership(facts)).resources or {}
-        found = {one.vmid: resources.get(sid(one)) for one in guest_inventory(facts).guests}
+        found = {guest.vmid: resources.get(sid(guest)) for guest in guest_inventory(facts).guests}
         states = {vmid: settings_of(resource).state for vmid, resource in found.items() if resource is not None}
         now = {vmid: before.get(vmid, IGNORED) if state == IGNORED else state for vmid, state in states.items()}
         return {vmid: state for vmid, state in now.items() if state != IGNORED}
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield one lane: the nodes together, the guests in startup order, HA."""
+        """Yield one lane: wait for the cluster to form, start the guests in startup order, and arm HA."""
         yield Lane(tuple(self._steps(premise)))
 
     def _ceph(self, premise: Premise) -> Iterator[Step]:
-        """Yield what gives Ceph back to the guests: its OSDs are up, and noout is off where the shutdown had set it."""
+        """Yield the steps that make Ceph usable: wait for its OSDs, and unset ``noout`` if the shutdown has set it."""
         if premise.ceph is None:
             return
         yield Step(
@@ -218,11 +216,11 @@ class StartCluster(Procedure[Premise]):
             yield replace(disarmed_ha.arm_step(premise.through, starts=premise.services), atomic=True)
         if premise.kept_off:
             yield autostart.restore_step(premise.kept_off)
-        if every := (*premise.guests, *premise.by_ha):
-            promises = tuple(GuestPromise(guest.vmid, guest.type, True) for guest in every)
+        if guests := (*premise.guests, *premise.by_ha):
+            promises = tuple(GuestPromise(guest.vmid, guest.type, True) for guest in guests)
             yield Step(
                 id="all",
-                title=f"verify that {count(len(every), 'guest')} {'is' if len(every) == 1 else 'are'} running again",
+                title=f"verify that {count(len(guests), 'guest')} {'is' if len(guests) == 1 else 'are'} running again",
                 reads=start_stop.READS | guest_state.READS,
                 gate=(),
                 act=(),

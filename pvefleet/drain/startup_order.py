@@ -1,7 +1,7 @@
-"""In which order guests are started and shut down: by ``startup: order=,up=,down=`` of their configurations.
+"""The order in which guests are started and shut down, from ``startup: order=,up=,down=`` in their configuration.
 
-Proxmox VE starts by rising numbers, and those without one last; it shuts down the other way round. It does so on each
-node by itself; here a number means the same on all nodes, and one waits for the one before it everywhere.
+Proxmox VE starts guests in ascending order, with unordered guests last, and shuts them down in reverse. It does this on
+each node separately. Here the order applies across the cluster: each group waits for the previous group on all nodes.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _WITHOUT = "without"
 
 @dataclass(frozen=True, slots=True)
 class SiteGuest:
-    """A guest that runs before the site goes off; *ha* is what HA is to do with it, None where it is none of HA's."""
+    """A guest that is running before the cluster shutdown. *ha* holds its HA settings, or None for a non-HA guest."""
 
     vmid: int
     type: str
@@ -30,14 +30,14 @@ class SiteGuest:
 
 @dataclass(frozen=True, slots=True)
 class StartGroup:
-    """Guests that are started, or shut down, at the same time; *name* is their number, or ``without``."""
+    """Guests that are started or shut down at the same time. *name* is their startup order, or ``without``."""
 
     name: str
     guests: tuple[SiteGuest, ...]
 
     @property
     def shown(self) -> str:
-        """What a plan calls them, behind their number."""
+        """The group's description in a plan, which follows the number of guests."""
         return "without a startup order" if self.name == _WITHOUT else f"with startup order {self.name}"
 
 
@@ -47,8 +47,8 @@ def start_groups(guests: Iterable[SiteGuest]) -> tuple[StartGroup, ...]:
     def number(guest: SiteGuest) -> tuple[bool, int]:
         return guest.startup.order is None, guest.startup.order or 0
 
-    ordered = sorted(guests, key=lambda one: (number(one), one.vmid))
+    ordered = sorted(guests, key=lambda guest: (number(guest), guest.vmid))
     return tuple(
-        StartGroup(_WITHOUT if last else str(order), tuple(some))
-        for (last, order), some in groupby(ordered, key=number)
+        StartGroup(_WITHOUT if last else str(order), tuple(members))
+        for (last, order), members in groupby(ordered, key=number)
     )

@@ -43,10 +43,10 @@ from pvefleet.migration.plan import MigrationPlan, migration_plan
 
 @dataclass(frozen=True, slots=True)
 class Returned:
-    """What comes back to a node. For *migrations* and *going* see :class:`Emptied`.
+    """The guests that return to a node. For *migrations* and *going*, see :class:`Emptied`.
 
     Attributes:
-        rests: the node is in maintenance.
+        rests: the node is in maintenance mode.
         noout: the nodes through which Ceph's ``noout`` is unset, if an earlier run has left it set.
         by_ha: the guests that HA brings back by itself, each with the node that it is on.
         ordered: the migrations of HA guests that HA does not bring back by itself.
@@ -107,7 +107,6 @@ class Undrain(Procedure[Returned]):
 
     @property
     def summary(self) -> str:
-        """The first line of the plan."""
         return f"return {self.node} to service and bring back its guests"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:

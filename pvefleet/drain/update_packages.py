@@ -1,7 +1,7 @@
-"""Updating a node's packages between emptying and rebooting it: what apt may do there, and the steps that have it done.
+"""Upgrade a node's packages between its drain and its reboot: the checks on what apt would do, and the steps.
 
-The package lists are read anew twice: on all nodes before the first one is emptied, which decides whether any of them
-may be upgraded, and on each node again right before its own upgrade.
+``apt-get update`` runs twice: on all nodes before the first drain, which decides whether any node may be upgraded, and
+again on each node immediately before its own upgrade.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ LISTS, UPGRADE = "package-lists", "upgrade"
 """The names of the tasks."""
 _LISTS_SECONDS = 600.0
 _UPGRADE_SECONDS = 5400.0
-"""A slow disk takes half an hour for a kernel, its modules and what boots it."""
+"""A slow disk takes half an hour to install a kernel, its modules and the boot files."""
 _MENDS = "dpkg --configure -a"
 _ESSENTIAL = "proxmox-ve"
 _MOST_NAMED = 5
@@ -46,7 +46,7 @@ log=$1 number=$2 file=$3
 export LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive APT_LISTCHANGES_FRONTEND=none NEEDRESTART_MODE=l
 export UCF_FORCE_CONFFOLD=1
 failed() {
-  # What is said last is what an operator reads: the first error of the last attempt, not what follows from it.
+  # The operator sees the last line, so print the first error of the last attempt, not a follow-up error.
   awk '/^once more/ {said = ""}
     said == "" && /^dpkg: error processing|^E: |^W: Failed to fetch/ {said = $0}
     END {print said}' "$log"
@@ -54,7 +54,7 @@ failed() {
 }
 over() { echo "$number" >"$file.new" && sync "$file.new" && mv -T "$file.new" "$file" && sync "$file"; }
 """
-# Another apt may hold the lists for a moment, and a mirror may be away for one.
+# Retry once: another apt process may briefly hold the lock, or a mirror may be briefly unavailable.
 _READ_LISTS = f"""{_COMMON}\
 lists() {{ apt-get -q -o DPkg::Lock::Timeout=300 update --error-on=any; }}
 lists || {{ sleep 15; echo "once more"; lists; }} || failed
@@ -72,14 +72,14 @@ over
 
 
 def lists_read(facts: ClusterFacts, node: str) -> int | None:
-    """Return how often we have read a node's package lists anew; None where that was not seen."""
+    """Return how many times pvefleet has run ``apt-get update`` on *node*, or None if that was not read."""
     state = _state(facts, node)
     return state.lists_read if state else None
 
 
 def findings(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[Finding]:
-    """Yield what keeps nodes from being upgraded, by the package lists that they have, and which packages would go."""
-    for node in (one for one in facts.responding_nodes if one.name in nodes):
+    """Yield what blocks the upgrades according to the current package lists, and the packages that would be removed."""
+    for node in (member for member in facts.responding_nodes if member.name in nodes):
         state, upgrade = _state(facts, node.name), node.upgrade.value if node.upgrade else None
         if state and state.half_done:
             yield PACKAGES_HALF_DONE.finding(node.name, _half_done(node.name, state))
@@ -90,13 +90,13 @@ def findings(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[Finding]:
         elif major := _major(upgrade):
             yield UPGRADE_IS_MAJOR.finding(node.name, _other_release(node.name, major))
         elif upgrade.removals:
-            names = [one.name for one in upgrade.removals]
+            names = [package.name for package in upgrade.removals]
             yield PACKAGES_GO.finding(node.name, f"an upgrade of {node.name} would remove {_named(names)}")
 
 
 def allowed(facts: ClusterFacts, *, node: str) -> Verdict:
-    """May the node's packages be upgraded: is none half installed, and does Proxmox VE stay, in its release?"""
-    seen, state = next((one for one in facts.responding_nodes if one.name == node), None), _state(facts, node)
+    """Check that no package is partially installed, and that Proxmox VE stays installed in its major release."""
+    seen, state = next((member for member in facts.responding_nodes if member.name == node), None), _state(facts, node)
     if seen is None or state is None:
         return unmet(f"the package status of {node} could not be read")
     if state.half_done:
@@ -111,21 +111,21 @@ def allowed(facts: ClusterFacts, *, node: str) -> Verdict:
 
 
 def _allowed_by_new_lists(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Do the new lists allow an upgrade? While they are being read apt says anything."""
+    """Check that the new package lists allow an upgrade. The simulation is unreliable while they are downloading."""
     task = detached_tasks.task_on(facts, node=node, task=LISTS)
     return unmet(f"{node}: {task.said}") if task and task.runs else allowed(facts, node=node)
 
 
 def _lists_are_new(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
-    """Were a node's package lists read for the time with that *number*? One that is away does so in its own turn."""
-    if not any(one.name == node for one in facts.responding_nodes):
+    """Check that update *number* of the package lists has finished. An unreachable node is updated in its own turn."""
+    if not any(member.name == node for member in facts.responding_nodes):
         return MET
     found = lists_read(facts, node)
     return MET if found is not None and found >= number else unmet(f"apt-get update has not finished on {node}")
 
 
 def upgraded(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
-    """Were all packages upgraded by the lists with that *number*, with none half installed?"""
+    """Check that all packages were upgraded from the lists of update *number*, and none is partially installed."""
     state = _state(facts, node)
     if state is None:
         return unmet(f"the package status of {node} could not be read")
@@ -135,13 +135,13 @@ def upgraded(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
 
 
 def _went_through(facts: ClusterFacts, *, node: str, task: str, done: Check) -> Verdict:
-    """Has apt ended well? What it leaves behind last proves it where a power cut took the task's exit status."""
+    """Check that apt has succeeded. If a power loss destroyed the exit status, the script's marker file proves it."""
     ended = detached_tasks.not_failed(facts, node=node, task=task)
     return MET if ended.final and done(facts).met else ended
 
 
 def _upgrade_went_through(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
-    """Has the upgrade ended well? Where it has not, and left packages half installed, what mends them is said too."""
+    """Check that the upgrade has succeeded. If it left packages partially installed, also report the fix."""
     ended = _went_through(facts, node=node, task=UPGRADE, done=partial(upgraded, node=node, number=number))
     state = _state(facts, node)
     return (
@@ -152,7 +152,7 @@ def _upgrade_went_through(facts: ClusterFacts, *, node: str, number: int) -> Ver
 
 
 def kept_files(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[str]:
-    """Yield a line for each node on which configuration files were kept that had been changed there."""
+    """Yield a line for each node on which locally modified configuration files were kept."""
     for node in nodes:
         state = _state(facts, node)
         if state is None:
@@ -165,13 +165,13 @@ def kept_files(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[str]:
 
 
 def what_apt_said(verb: str, nodes: tuple[str, ...]) -> tuple[str, ...]:
-    """Return how to read all that apt has said in a step that begins with this *verb*; nothing where it is not ours."""
+    """Return the command that shows the apt log of a step whose id starts with *verb*; nothing for other steps."""
     task = {"lists": LISTS, "upgrade": UPGRADE}.get(verb)
     return (f"show the full apt log: {PROGRAM} -H {','.join(nodes)} cluster.exec -- cat {_log(task)}",) if task else ()
 
 
 def lists_step(since: Mapping[str, int]) -> Step:
-    """Return the step that reads the package lists of all nodes anew, and decides whether all may be upgraded."""
+    """Return the step that runs ``apt-get update`` on all nodes and checks that all of them may be upgraded."""
     nodes = tuple(since)
     return Step(
         id="lists",
@@ -192,7 +192,7 @@ def lists_step(since: Mapping[str, int]) -> Step:
 
 
 def upgrade_steps(node: str, since: int, patience: float) -> Iterator[Step]:
-    """Yield the steps that upgrade the packages of a node that is empty, or is so within its *patience*."""
+    """Yield the steps that upgrade a node's packages. They wait up to *patience* seconds for the node to be empty."""
     number = since + 2
     yield Step(
         id=f"lists/{node}",
@@ -251,18 +251,29 @@ def _log(task: str) -> str:
 
 
 def _state(facts: ClusterFacts, node: str) -> PackageState | None:
-    seen = next((one.packages for one in facts.responding_nodes if one.name == node), None)
+    seen = next((member.packages for member in facts.responding_nodes if member.name == node), None)
     return seen.value if seen else None
 
 
 def _removes_proxmox(upgrade: Upgrade) -> bool:
-    return any(one.name == _ESSENTIAL for one in upgrade.removals)
+    return any(package.name == _ESSENTIAL for package in upgrade.removals)
 
 
 def _major(upgrade: Upgrade) -> PackageChange | None:
-    """Return a package that would come to another major release of Proxmox VE or Ceph; None where none would."""
-    ours = (one for one in upgrade.installs if one.name in (_ESSENTIAL, "pve-manager") or one.name.startswith("ceph"))
-    return next((one for one in ours if one.old and one.new and _release(one.old) != _release(one.new)), None)
+    """Return a package that would change to another major release of Proxmox VE or Ceph, or None."""
+    relevant = (
+        package
+        for package in upgrade.installs
+        if package.name in (_ESSENTIAL, "pve-manager") or package.name.startswith("ceph")
+    )
+    return next(
+        (
+            package
+            for package in relevant
+            if package.old and package.new and _release(package.old) != _release(package.new)
+        ),
+        None,
+    )
 
 
 def _release(version: str) -> tuple[int, ...]:
