@@ -128,8 +128,8 @@ def still_there(stage: DrainStage) -> None:
 
 
 LAST: dict[str, Callable[[DrainStage], object]] = {
-    "members_whole": lambda stage: another_ring(stage.world),
-    "links_whole": lambda stage: stage.world.cut.add(("pve03", 1)),
+    "all_nodes_are_members": lambda stage: another_ring(stage.world),
+    "all_links_connected": lambda stage: stage.world.cut.add(("pve03", 1)),
     "spared": lambda stage: setattr(stage.world, "expected", 5),
     "left_by_ha": still_there,
     "guests_as_promised": on("pve01", lambda node: node.vms.update({100: "stopped"})),
