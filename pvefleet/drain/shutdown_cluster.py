@@ -108,8 +108,10 @@ class ShutdownCluster(Procedure[Premise]):
     def summary_of(self, premise: Premise) -> str:
         return f"shut down {count(len(premise.guests), 'guest')} and power off {count(len(premise.boots), 'node')}"
 
-    def confirmation_text(self, premise: Premise) -> str:
+    def confirmation_text(self, premise: Premise | None) -> str:
         """Return the cluster's name, because an operator who is not on site may be unable to power it on again."""
+        if premise is None:
+            return ""
         return premise.cluster
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002

@@ -58,8 +58,7 @@ class Shutdown(Procedure[Emptied]):
         """The node. It has released its lease."""
         return (self.node,)
 
-    @property
-    def afterwards(self) -> tuple[str, ...]:
+    def follow_up_notes(self, premise: Emptied) -> tuple[str, ...]:  # noqa: ARG002
         return (
             f"{self.node} stays in maintenance mode; after you power it on, run: {PROGRAM} node.undrain {self.node}",
         )

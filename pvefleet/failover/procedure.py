@@ -20,7 +20,8 @@ from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.procedure import Lane, Procedure, SafetyCritical, Step
+from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.evidence.checks import sentence
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -74,8 +75,7 @@ class Failover(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "guest.failover"
-    depends_on: ClassVar[tuple[str, ...]] = ("quorum",)
-    safety_depends_on: ClassVar[tuple[str, ...]] = ("replication.jobs",)
+    depends_on: ClassVar[tuple[str, ...]] = ("quorum", SafetyCritical("replication.jobs"))
     reads: ClassVar[frozenset[Section]] = frozenset(
         {
             Section.GUESTS,
@@ -116,23 +116,25 @@ class Failover(Procedure[Premise]):
         return {node: OperatorStatement(sentence(node), how) for node, how in self.off}
 
     @property
-    def presumed_down(self) -> tuple[str, ...]:
+    def special_hosts(self) -> SpecialHosts:
         """The failed node. It is contacted only to check for signs of life."""
-        return (self.wish.lost,)
+        return SpecialHosts(presumed_down=(self.wish.lost,))
 
     @property
-    def confirmation(self) -> str:
+    def node_confirmation(self) -> str:
         """The operator's statements, or else the node's name. :meth:`confirmation_text` adds the data loss."""
         return ", ".join(sentence(node) for node, _ in self.off) or self.wish.lost
 
-    def confirmation_text(self, premise: Premise) -> str:
+    def confirmation_text(self, premise: Premise | None) -> str:
         """Return the text to type: the node, and whether data is lost. The amount is shown above the prompt."""
-        return f"{self.confirmation}, {data_loss.accepted_loss(premise.going)}"
+        if premise is None:
+            return self.node_confirmation
+        return f"{self.node_confirmation}, {data_loss.accepted_loss(premise.going)}"
 
     def alternative_confirmations(self, premise: Premise) -> tuple[str, ...]:
         """Return the text of release 0.2.0, which has the seconds of data loss."""
         lower_bound = any(map(self._or_more, premise.going))
-        return (f"{self.confirmation}, {data_loss.accepted_loss_of_0_2(premise.going, lower_bound=lower_bound)}",)
+        return (f"{self.node_confirmation}, {data_loss.accepted_loss_of_0_2(premise.going, lower_bound=lower_bound)}",)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         """Return which guests run afterwards, which stay down, and the worst-case data loss."""

@@ -175,8 +175,7 @@ class Salvage(Procedure[Premise]):
     def next_command(self) -> str:
         return f"{PROGRAM} guest.failback --to {self.node}"
 
-    @property
-    def afterwards(self) -> tuple[str, ...]:
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:  # noqa: ARG002
         """How to find the saved disks, and how to delete them when they are no longer needed."""
         return (
             f"list the saved disks on {self.node}: zfs list | grep salvage-",

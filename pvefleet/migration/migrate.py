@@ -150,8 +150,10 @@ class _Migrating(Procedure[Premise]):
             *(GuestMove(guest.vmid, guest.name, "", "", None, None, False, guest.why, ()) for guest in plan.staying),
         )
 
-    def confirmation_text(self, premise: Premise) -> str:
+    def confirmation_text(self, premise: Premise | None) -> str:
         """Return the text to type if guests are recovered from replicas, because later writes are lost."""
+        if premise is None:
+            return ""
         return f"recover {_replica_ids(premise)} from replica" if premise.from_copies else ""
 
     def alternative_confirmations(self, premise: Premise) -> tuple[str, ...]:
