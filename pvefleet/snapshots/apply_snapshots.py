@@ -1,4 +1,4 @@
-"""``snapshot.apply``: a series of hosts.toml gets its next snapshot, and then loses what no rule keeps any more."""
+"""``snapshot.apply``: take the next snapshot of a series in hosts.toml, then prune the series by its rules."""
 
 from __future__ import annotations
 
@@ -32,10 +32,11 @@ from pvefleet.snapshots.snapshot_names import label_of
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on.
+    """The snapshots to take and to prune.
 
     Attributes:
-        held: guests that take no snapshot, by number, each with why: how full a storage is differs at every look.
+        held: the VMID of each guest that gets no snapshot, with the reason. It is excluded from comparisons, because
+            storage usage changes between polls.
     """
 
     taken: create_snapshots.Premise
@@ -45,9 +46,10 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class ApplySnapshots(RecurringProcedure[Premise]):
-    """Take the next snapshot of each guest, then prune it. Where taking fails, its old ones stay.
+    """Take the next snapshot of each guest, then prune its series. If the snapshot fails, the old ones are kept.
 
-    Nobody is there to accept a risk: one that is about single guests keeps these, by name, and never the others.
+    The command runs unattended, so nobody can accept a risk. A risk that concerns individual guests blocks and names
+    only those guests.
     """
 
     name: ClassVar[str] = "snapshot.apply"
@@ -64,7 +66,7 @@ class ApplySnapshots(RecurringProcedure[Premise]):
             MEMBER_NOT_IN_INVENTORY,
         }
     )
-    """Findings that keep single guests from it, and never the others."""
+    """Findings that block individual guests, but never the other guests."""
     told_once: ClassVar[frozenset[str]] = frozenset({NO_SNAPSHOT_POSSIBLE})
 
     create: CreateSnapshots
@@ -73,55 +75,55 @@ class ApplySnapshots(RecurringProcedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"take the next {self.repeated_as} snapshots and prune the old ones"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} snapshot.list"
 
     @property
     def repeated_as(self) -> str:
-        """The label."""
+        """The label of the series."""
         return label_of(self.create.snapshot) or ""
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what is to be known, once."""
+        """Yield the findings of both parts without duplicates."""
         yield from dict.fromkeys((*self.create.findings(facts), *self.prune.findings(facts)))
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return what is taken and what goes. Where no guest runs of those that have to, that is nothing."""
-        meant = self.create.meant(facts)
-        never = self.create.impossible(facts, (*meant.guests, *meant.unclear))
-        memory = saved_memory(facts, meant.guests) if self.create.ram else {}
-        held = without_room(facts, meant.guests, percent=self.create.full, accepted=self.accepted, memory=memory)
-        held |= {
+        """Return the snapshots to take and to delete. There are none if only running guests count and none runs."""
+        selection = self.create.meant(facts)
+        unsupported = self.create.impossible(facts, (*selection.guests, *selection.unclear))
+        memory = saved_memory(facts, selection.guests) if self.create.ram else {}
+        blocked = without_room(facts, selection.guests, percent=self.create.full, accepted=self.accepted, memory=memory)
+        blocked |= {
             guest.vmid: f"old snapshots could not be pruned: {why}"
-            for guest in meant.guests
+            for guest in selection.guests
             if (why := not_known(guest))
         }
-        held |= {guest.vmid: f"it is unknown whether guest {guest.vmid} is running" for guest in meant.unclear}
+        blocked |= {guest.vmid: f"it is unknown whether guest {guest.vmid} is running" for guest in selection.unclear}
         if self.create.ram:
-            held |= spoiling(facts, meant.guests, accepted=self.accepted)
-        # They keep their old ones, and no night fails for them.
-        taking = [guest for guest in (*meant.guests, *meant.unclear) if guest.vmid not in never]
+            blocked |= spoiling(facts, selection.guests, accepted=self.accepted)
+        # Guests that do not support snapshots keep their old ones, and do not make every scheduled run fail.
+        taking = [guest for guest in (*selection.guests, *selection.unclear) if guest.vmid not in unsupported]
         pruned = replace(self.prune, accepted=self.accepted).premise(facts)
         return Premise(
             self.create.premise_of(facts, taking),
-            replace(pruned, going=tuple(one for one in pruned.going if one.place.vmid not in never)),
-            tuple((vmid, why) for vmid, why in held.items() if vmid not in never),
+            replace(
+                pruned, going=tuple(deletion for deletion in pruned.going if deletion.place.vmid not in unsupported)
+            ),
+            tuple((vmid, reason) for vmid, reason in blocked.items() if vmid not in unsupported),
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield a lane for each guest: the new snapshot first, then what goes."""
-        losing = [going.place.vmid for going in premise.pruned.going]
-        pruning = dict(zip(losing, self.prune.lanes(premise.pruned), strict=True))
-        held = dict(premise.held)
+        """Yield a lane for each guest: first the new snapshot, then the deletions."""
+        pruned_vmids = [deletion.place.vmid for deletion in premise.pruned.going]
+        pruning = dict(zip(pruned_vmids, self.prune.lanes(premise.pruned), strict=True))
+        blocked = dict(premise.held)
         for place, lane in zip(premise.taken.guests, self.create.lanes(premise.taken), strict=True):
             take, *others = lane.steps
-            if why := held.get(place.vmid):
-                take = replace(take, gate=(partial(held_back, why=why),))
-            after = pruning.pop(place.vmid, None)
-            yield Lane((take, *others, *(after.steps if after else ())), lane.uses)
+            if reason := blocked.get(place.vmid):
+                take = replace(take, gate=(partial(held_back, why=reason),))
+            prune_lane = pruning.pop(place.vmid, None)
+            yield Lane((take, *others, *(prune_lane.steps if prune_lane else ())), lane.uses)
         yield from pruning.values()

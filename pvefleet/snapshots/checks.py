@@ -1,4 +1,4 @@
-"""Snapshots: the tree of each guest, whole or half made, and by whom; the report of ``snapshot.list``."""
+"""Build the report of ``snapshot.list``: each guest's snapshot tree, with each snapshot's state and origin."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ _INTERNAL = (
     ("__base__", SnapshotOrigin.TEMPLATE),
 )
 _AUTOMATIC = re.compile(r"auto(?:[^0-9]*[0-9]){8}", re.IGNORECASE)
-"""``autodaily240101000000``, ``autohourly_2024_01_01T00_00_00``: a schedule's name and a date at least."""
+"""Matches a schedule's name and at least a date: ``autodaily240101000000``, ``autohourly_2024_01_01T00_00_00``."""
 _VOLUME = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-(?:[^/@]*@(.+)|state-([^/@]+))$")
-"""A snapshot of a guest's volume, or the memory that one has saved."""
+"""Matches a snapshot of a guest's volume, or the volume with a snapshot's saved RAM."""
 _CLOCK_SECONDS = 60
-"""A snapshot may be this far in the future before it is a finding: clocks are never quite the same."""
+"""The tolerated clock skew: a snapshot may be dated this far in the future without causing a finding."""
 _LAST_SECOND = 253_402_300_799
-"""The end of the year 9999: what a date can say at most."""
+"""The end of the year 9999, which is the latest time that datetime supports."""
 
 
 def snapshot_list(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()) -> SnapshotListReport:
@@ -46,38 +46,38 @@ def snapshot_list(facts: ClusterFacts, selector: Selector, on: Sequence[str] = (
     now = int(datetime.fromisoformat(facts.taken_at).timestamp())
     sizes = _sizes(facts)
     guests = tuple(guest_snapshots(guest, now, sizes.get((guest.node, guest.vmid), {})) for guest in chosen.guests)
-    every = [one for guest in guests for one in guest.snapshots or ()]
-    found = [*chosen.findings]
+    snapshots = [snapshot for guest in guests for snapshot in guest.snapshots or ()]
+    findings = [*chosen.findings]
     for guest, listed in zip(chosen.guests, guests, strict=True):
-        found += snapshot_findings(guest, listed)
-    found += _future(facts.cluster or "cluster", guests)
+        findings += snapshot_findings(guest, listed)
+    findings += _future(facts.cluster or "cluster", guests)
     return SnapshotListReport(
-        **common(facts, found, unclear=chosen.unclear),
+        **common(facts, findings, unclear=chosen.unclear),
         selector=selector.text,
         guests_total=len(chosen.inventory.guests),
-        snapshots_total=len(every),
-        ram_total=sum(one.ram for one in every),
+        snapshots_total=len(snapshots),
+        ram_total=sum(snapshot.ram for snapshot in snapshots),
         guests=guests,
     )
 
 
 def _sizes(facts: ClusterFacts) -> Mapping[tuple[str, int], Mapping[str, int]]:
-    """Return what the snapshots of each guest take on its disks, by node and number, and then by name."""
-    found: dict[tuple[str, int], dict[str, int]] = {}
+    """Return the disk space that each snapshot uses, keyed by node and VMID and then by snapshot name."""
+    sizes: dict[tuple[str, int], dict[str, int]] = {}
     for node in facts.responding_nodes:
-        for full, size in ((node.snapshot_sizes.value if node.snapshot_sizes else None) or {}).items():
-            match = _VOLUME.search(full)
+        for full_name, size in ((node.snapshot_sizes.value if node.snapshot_sizes else None) or {}).items():
+            match = _VOLUME.search(full_name)
             if match is not None:
-                names = found.setdefault((node.name, int(match[1])), {})
+                names = sizes.setdefault((node.name, int(match[1])), {})
                 name = match[2] or match[3]
                 names[name] = names.get(name, 0) + size
-    return found
+    return sizes
 
 
 def guest_snapshots(guest: Guest, now: int, sizes: Mapping[str, int]) -> GuestSnapshots:
     """Return a guest's snapshots as a tree.
 
-    *now* are seconds since the epoch, *sizes* bytes by name, as far as the storage tells.
+    *now* is in seconds since the epoch. *sizes* maps snapshot names to bytes, if the storage reports them.
     """
     conf = guest.conf
     return GuestSnapshots(
@@ -88,43 +88,43 @@ def guest_snapshots(guest: Guest, now: int, sizes: Mapping[str, int]) -> GuestSn
         config_from=guest.config_from if conf else "",
         lock=guest.lock,
         current_parent=_current_parent(conf) if conf else None,
-        snapshots=tuple(_listed(guest, one, depth, parent, now, sizes) for one, depth, parent in tree(conf))
+        snapshots=tuple(_listed(guest, snapshot, depth, parent, now, sizes) for snapshot, depth, parent in tree(conf))
         if conf
         else None,
     )
 
 
 def tree(conf: GuestConf) -> Iterator[tuple[GuestSnapshot, int, str | None]]:
-    """Yield each snapshot once, after the one it stands on, siblings by age: the snapshot, its depth, its parent.
+    """Yield ``(snapshot, depth, parent)`` once per snapshot, with parents before children and siblings by age.
 
-    One whose parent does not exist stands alone, and so does the first of a circle.
+    A snapshot whose parent does not exist becomes a root, and so does the oldest snapshot of a cycle.
     """
     if not conf.snapshots:
         return
-    ordered = sorted(conf.snapshots, key=lambda one: (one.snaptime or 0, one.name))
-    # Most stand one on the other, as they were taken.
-    if ordered[0].parent is None and all(one.parent == before.name for before, one in pairwise(ordered)):
+    ordered = sorted(conf.snapshots, key=lambda snapshot: (snapshot.snaptime or 0, snapshot.name))
+    # Fast path: most snapshots form a single chain in chronological order.
+    if ordered[0].parent is None and all(snapshot.parent == previous.name for previous, snapshot in pairwise(ordered)):
         yield ordered[0], 0, None
-        yield from ((one, depth, one.parent) for depth, one in enumerate(ordered[1:], 1))
+        yield from ((snapshot, depth, snapshot.parent) for depth, snapshot in enumerate(ordered[1:], 1))
         return
-    names = {one.name for one in ordered}
+    names = {snapshot.name for snapshot in ordered}
     children: dict[str | None, list[GuestSnapshot]] = {}
-    for one in ordered:
-        children.setdefault(one.parent if one.parent in names else None, []).append(one)
+    for snapshot in ordered:
+        children.setdefault(snapshot.parent if snapshot.parent in names else None, []).append(snapshot)
     seen: set[str] = set()
-    # What is left after the roots stands in a circle: its eldest is taken for a root, until nothing is left.
+    # Snapshots that no root leads to are in a cycle. Treat the oldest as a root until none remains.
     for root in (*children.get(None, ()), *ordered):
         todo: list[tuple[GuestSnapshot, int, str | None]] = [(root, 0, None)]
         while todo:
-            one, depth, parent = todo.pop()
-            if one.name not in seen:
-                seen.add(one.name)
-                yield one, depth, parent
-                todo += [(child, depth + 1, one.name) for child in reversed(children.get(one.name, ()))]
+            snapshot, depth, parent = todo.pop()
+            if snapshot.name not in seen:
+                seen.add(snapshot.name)
+                yield snapshot, depth, parent
+                todo += [(child, depth + 1, snapshot.name) for child in reversed(children.get(snapshot.name, ()))]
 
 
 def taken_at(snapshot: GuestSnapshot) -> str | None:
-    """Return when a snapshot was taken, UTC ISO 8601; None where its configuration does not say."""
+    """Return the time of a snapshot in UTC ISO 8601, or None if its configuration has no valid time."""
     if snapshot.snaptime is None or snapshot.snaptime > _LAST_SECOND:
         return None
     return datetime.fromtimestamp(snapshot.snaptime, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -132,20 +132,20 @@ def taken_at(snapshot: GuestSnapshot) -> str | None:
 
 @lru_cache(maxsize=4096)
 def origin(kind: str, name: str) -> SnapshotOrigin:
-    """Return who made a snapshot *name* of a guest of this *kind*, as far as that tells."""
+    """Infer from its *name* what created a snapshot of a guest of type *kind*."""
     if _AUTOMATIC.match(name):
         return SnapshotOrigin.AUTOMATIC
-    for prefix, known in _INTERNAL:
+    for prefix, internal_origin in _INTERNAL:
         if name.startswith(prefix):
-            return known
+            return internal_origin
     return SnapshotOrigin.BACKUP if kind == "lxc" and name == "vzdump" else SnapshotOrigin.MANUAL
 
 
 def snapshot_findings(guest: Guest, listed: GuestSnapshots) -> Iterator[Finding]:
-    """Yield what is wrong with the tree of one guest's snapshots, and what a backup left there."""
-    for one in listed.snapshots or ():
-        if one.origin is SnapshotOrigin.BACKUP and not one.snapstate and guest.at_work is False:
-            message = f"a backup left snapshot {one.name} behind on CT {guest.vmid}"
+    """Yield findings for a guest's invalid snapshot tree and for snapshots that a backup left behind."""
+    for snapshot in listed.snapshots or ():
+        if snapshot.origin is SnapshotOrigin.BACKUP and not snapshot.snapstate and guest.at_work is False:
+            message = f"a backup left snapshot {snapshot.name} behind on CT {guest.vmid}"
             yield BACKUP_SNAPSHOT_LEFT.finding(str(guest.vmid), message)
     broken = list(_broken(guest.conf, listed)) if guest.conf else []
     if broken:
@@ -155,24 +155,24 @@ def snapshot_findings(guest: Guest, listed: GuestSnapshots) -> Iterator[Finding]
 
 
 def _future(cluster: str, guests: Sequence[GuestSnapshots]) -> Iterator[Finding]:
-    ahead = [
-        f"{guest.vmid}/{one.name}: {one.taken_at}"
+    in_future = [
+        f"{guest.vmid}/{snapshot.name}: {snapshot.taken_at}"
         for guest in guests
-        for one in guest.snapshots or ()
-        if one.age_seconds is not None and one.age_seconds < -_CLOCK_SECONDS
+        for snapshot in guest.snapshots or ()
+        if snapshot.age_seconds is not None and snapshot.age_seconds < -_CLOCK_SECONDS
     ]
-    if ahead:
-        number = "1 snapshot is" if len(ahead) == 1 else f"{len(ahead)} snapshots are"
-        yield SNAPSHOTS_FROM_FUTURE.finding(cluster, f"{number} dated in the future", ahead)
+    if in_future:
+        number = "1 snapshot is" if len(in_future) == 1 else f"{len(in_future)} snapshots are"
+        yield SNAPSHOTS_FROM_FUTURE.finding(cluster, f"{number} dated in the future", in_future)
 
 
 def _broken(conf: GuestConf, listed: GuestSnapshots) -> Iterator[str]:
-    names = {one.name for one in conf.snapshots}
-    placed = {one.name: one.parent for one in listed.snapshots or ()}
-    for one in conf.snapshots:
-        if one.parent is not None and placed[one.name] is None:
-            why = "which forms a cycle" if one.parent in names else "which does not exist"
-            yield f"snapshot {one.name} has the parent {one.parent}, {why}"
+    names = {snapshot.name for snapshot in conf.snapshots}
+    tree_parents = {snapshot.name: snapshot.parent for snapshot in listed.snapshots or ()}
+    for snapshot in conf.snapshots:
+        if snapshot.parent is not None and tree_parents[snapshot.name] is None:
+            reason = "which forms a cycle" if snapshot.parent in names else "which does not exist"
+            yield f"snapshot {snapshot.name} has the parent {snapshot.parent}, {reason}"
     parent = conf.get("parent")
     if parent is not None and parent not in names:
         yield f"the current state has the parent {parent}, which does not exist"
@@ -180,7 +180,7 @@ def _broken(conf: GuestConf, listed: GuestSnapshots) -> Iterator[str]:
 
 def _current_parent(conf: GuestConf) -> str | None:
     parent = conf.get("parent")
-    return parent if any(one.name == parent for one in conf.snapshots) else None
+    return parent if any(snapshot.name == parent for snapshot in conf.snapshots) else None
 
 
 def _listed(

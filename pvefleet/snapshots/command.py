@@ -1,4 +1,4 @@
-"""What the tasks that change snapshots hand over: procedures, made of what was typed and of hosts.toml."""
+"""Build the procedures of the ``snapshot.*`` commands from the command line and hosts.toml."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ _RULES = ("last", "hourly", "daily", "weekly", "monthly")
 
 
 def create(fleet: Fleet, guests: str, name: str, *, label: str, wait: str, **options: Any) -> Informed:
-    """Return the procedure of ``snapshot.create``; *options* are fields of it."""
-    look = begin(fleet, CreateSnapshots.reads)
+    """Return the procedure of ``snapshot.create``. *options* are fields of :class:`CreateSnapshots`."""
+    wait_for_facts = begin(fleet, CreateSnapshots.reads)
 
-    # Loaded while the cluster is being read.
+    # Imported here, so that the import overlaps with the poll.
     from pvefleet.app.change import Informed
 
     name = _name(fleet, name, label)
-    return Informed(_creation(fleet, guests, name, wait, **options), look())
+    return Informed(_creation(fleet, guests, name, wait, **options), wait_for_facts())
 
 
 def delete(fleet: Fleet, guests: str, name: str, *, wait: str) -> DeleteSnapshots:
@@ -52,7 +52,7 @@ def prune(
 ) -> PruneSnapshots:
     """Return the procedure of ``snapshot.prune``.
 
-    *numbers* has the rules that keep a number, by the name of their field in :class:`Keep`.
+    *numbers* holds the count-based retention rules, keyed by their field names in :class:`Keep`.
     """
     shared = _of_many(fleet, guests, wait)
     if series.label and series.match:
@@ -71,20 +71,20 @@ def prune(
 
 def apply(fleet: Fleet, label: str) -> ApplySnapshots:
     """Return the procedure of ``snapshot.apply`` for a series of hosts.toml."""
-    policy = next((one for one in fleet.policy.snapshots if one.label == label), None)
+    policy = next((candidate for candidate in fleet.policy.snapshots if candidate.label == label), None)
     if policy is None:
-        known = ", ".join(one.label for one in fleet.policy.snapshots) or "none"
+        known = ", ".join(candidate.label for candidate in fleet.policy.snapshots) or "none"
         raise UsageError(
             f"hosts.toml has no snapshot policy {label!r} for cluster {fleet.cluster}",
             hint=f"define it in [clusters.{fleet.cluster}.snapshots.{label}]; existing policies: {known}",
         )
     name, running = _name(fleet, AUTO, label), policy.only_running
     options = {"description": policy.description, "ram": policy.ram, "only_running": running}
-    taken = _creation(fleet, policy.guests, name, _WAIT, **options)
+    creation = _creation(fleet, policy.guests, name, _WAIT, **options)
     numbers = {rule: str(getattr(policy, f"keep_{rule}") or "") for rule in _RULES}
     series = Series(label)
-    pruned = prune(fleet, policy.guests, series=series, numbers=numbers, older_than=policy.older_than, wait=_WAIT)
-    return ApplySnapshots(taken, replace(pruned, coming=name, only_running=running))
+    pruning = prune(fleet, policy.guests, series=series, numbers=numbers, older_than=policy.older_than, wait=_WAIT)
+    return ApplySnapshots(creation, replace(pruning, coming=name, only_running=running))
 
 
 def rollback(fleet: Fleet, guest: str, name: str, *, start: bool, wait: str) -> RollbackGuest:
@@ -106,7 +106,7 @@ def _require_one(fleet: Fleet, guest: str) -> None:
 
 
 def _name(fleet: Fleet, name: str, label: str) -> str:
-    """Return the name that was typed, or one that is made up."""
+    """Validate and return the snapshot name, which is generated if *name* is ``auto``."""
     if name == AUTO:
         name = made_up(fleet.environment.timestamp(), label)
     elif label:
@@ -123,21 +123,21 @@ def _creation(fleet: Fleet, guests: str, name: str, wait: str, **options: Any) -
 
 
 def _of_many(fleet: Fleet, guests: str, wait: str) -> dict[str, Any]:
-    """Return the options that all changes of many guests have; a selector that is wrong is refused here."""
+    """Return the options that all multi-guest procedures share. An invalid selector is rejected here."""
     parse(guests)
     limits = Limits(fleet.policy.tasks_per_node, fleet.policy.tasks_per_storage)
     return {"guests": guests, "on": fleet.nodes_named, "wait": seconds(wait), "limits": limits}
 
 
 def seconds(text: str) -> float:
-    """Return the seconds to wait that an operator typed."""
+    """Parse the value of ``--wait`` as seconds."""
     if not text.isdecimal() or float(text) > _LONGEST_WAIT:
         raise UsageError(f"--wait must be a number of seconds, at most one week, not {text!r}")
     return float(text)
 
 
 def age(text: str) -> float:
-    """Return the seconds that an age like ``30d``, ``12h`` or ``2w`` means; a plain number is of days."""
+    """Convert an age such as ``30d``, ``12h`` or ``2w`` to seconds. A plain number means days."""
     match = _AGE.fullmatch(text)
     if match is None:
         raise UsageError(f"{text!r} is not a valid age", hint="for example: 30d, 12h or 2w")
@@ -145,7 +145,7 @@ def age(text: str) -> float:
 
 
 def whole(text: str, name: str) -> int:
-    """Return the number that was typed for the rule *name*."""
+    """Parse the count for the retention rule *name*."""
     if not text.isdecimal():
         raise UsageError(f"--keep-{name} must be a number, not {text!r}")
     return int(text)

@@ -1,4 +1,4 @@
-"""``snapshot.create``: a snapshot of each of one guest or hundreds, side by side on their nodes."""
+"""``snapshot.create``: take a snapshot of each selected guest, in parallel on the guests' nodes."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ from pvefleet.snapshots.snapshot_task import take
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on.
+    """The snapshot's final name and the guests to snapshot.
 
     Attributes:
-        with_ram: numbers of those whose memory is saved too.
-        obstacles: guests of which none can be taken, by number, each with why.
+        with_ram: the VMIDs of the guests whose RAM is saved as well.
+        obstacles: the VMID of each guest that cannot be snapshotted, with the reason.
     """
 
     name: str
@@ -46,16 +46,16 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class CreateSnapshots(Procedure[Premise]):
-    """Take a snapshot of each guest. One that fails stops no other.
+    """Take a snapshot of each guest. A failure on one guest does not stop the others.
 
     Attributes:
         guests: the selector.
-        on: names of nodes that the selector is narrowed to; none for the whole cluster.
-        ram: is the memory of running machines saved, too?
-        only_running: are guests that do not run left out?
-        wait: seconds for which a guest is waited for that is locked or being replicated.
-        full: a storage that is fuller than so many percent is a risk.
-        group: do all begin together, whatever the limits, once every one of them is free?
+        on: the nodes to which the selector is restricted; empty for the whole cluster.
+        ram: also save the RAM of running VMs.
+        only_running: skip guests that are not running.
+        wait: seconds to wait for a guest that is locked or being replicated.
+        full: the storage usage, in percent, above which a snapshot is a risk.
+        group: start all snapshots together once all the guests are free, ignoring the concurrency limits.
     """
 
     name: ClassVar[str] = "snapshot.create"
@@ -83,42 +83,40 @@ class CreateSnapshots(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"take snapshot {self.snapshot}"
 
     def summary_of(self, premise: Premise) -> str:
-        """Return the same with what the plan knows."""
-        return f"take snapshot {premise.name} of {named([one.shown for one in premise.guests], 'guest')}"
+        return f"take snapshot {premise.name} of {named([guest.shown for guest in premise.guests], 'guest')}"
 
     def meant(self, facts: ClusterFacts) -> snapshot_guests.Meant:
-        """Return the guests that the options mean."""
+        """Return the guests that the options select."""
         return snapshot_guests.meant(facts, self.guests, self.on, only_running=self.only_running)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what is to be known of the guests, and of the room on their storages."""
-        meant, subject = self.meant(facts), facts.cluster or "cluster"
-        yield from snapshot_guests.findings(facts, meant)
-        never, taken = self.impossible(facts, meant.guests), self._taken(facts, meant.guests)
-        yield from about(NO_SNAPSHOT_POSSIBLE, subject, "cannot take a snapshot of these guests:", never)
+        """Yield findings about the guests and the free space on their storages."""
+        selection, subject = self.meant(facts), facts.cluster or "cluster"
+        yield from snapshot_guests.findings(facts, selection)
+        unsupported, name_in_use = self.impossible(facts, selection.guests), self._taken(facts, selection.guests)
+        yield from about(NO_SNAPSHOT_POSSIBLE, subject, "cannot take a snapshot of these guests:", unsupported)
         message = f"a snapshot named {self.snapshot} already exists on the disks of these guests:"
-        yield from about(SNAPSHOT_NAME_TAKEN_ON_DISK, subject, message, taken)
-        memory = saved_memory(facts, meant.guests) if self.ram else {}
-        yield from full_storages(facts, meant.guests, percent=self.full, memory=memory)
+        yield from about(SNAPSHOT_NAME_TAKEN_ON_DISK, subject, message, name_in_use)
+        memory = saved_memory(facts, selection.guests) if self.ram else {}
+        yield from full_storages(facts, selection.guests, percent=self.full, memory=memory)
         if label_of(self.snapshot) is None:
-            yield from snapshot_guests.taken_before(meant.guests, self.snapshot)
+            yield from snapshot_guests.taken_before(selection.guests, self.snapshot)
         if self.ram:
-            yield from memory_findings(facts, meant.guests)
+            yield from memory_findings(facts, selection.guests)
 
     def impossible(self, facts: ClusterFacts, guests: Sequence[Guest]) -> Mapping[int, str]:
-        """Return those of these guests of which no snapshot can be taken, each with why."""
+        """Return the VMIDs of those *guests* that cannot be snapshotted, each with the reason."""
         return impossible(facts, guests, ram=self.ram)
 
     def _taken(self, facts: ClusterFacts, guests: Sequence[Guest]) -> Mapping[int, str]:
-        """Return those whose disks have one of that name already. Of a name that is made up nobody has."""
+        """Return the guests whose disks already have a snapshot of this name. Generated names are not checked."""
         return taken_on_disk(facts, guests, self.snapshot) if label_of(self.snapshot) is None else {}
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return the guests, and the name where ours has been taken in the same second."""
+        """Return the premise for the selected guests. Raise Refused if there are none."""
         guests = self.meant(facts).guests
         if not guests:
             hint = f"list the guests: {PROGRAM} guest.list"
@@ -126,10 +124,10 @@ class CreateSnapshots(Procedure[Premise]):
         return self.premise_of(facts, guests)
 
     def premise_of(self, facts: ClusterFacts, guests: Sequence[Guest]) -> Premise:
-        """Return what a plan for these guests rests on, however many they are."""
-        taken = {one.name for guest in guests if guest.conf for one in guest.conf.snapshots}
+        """Return the premise for *guests*, which may be empty. A generated name that is in use gets a suffix."""
+        used_names = {snapshot.name for guest in guests if guest.conf for snapshot in guest.conf.snapshots}
         return Premise(
-            self.snapshot if label_of(self.snapshot) is None else unique(self.snapshot, taken),
+            self.snapshot if label_of(self.snapshot) is None else unique(self.snapshot, used_names),
             tuple(place_of(facts, guest) for guest in guests),
             tuple(guest.vmid for guest in guests if self.ram and has_memory(guest)),
             tuple({**self._taken(facts, guests), **self.impossible(facts, guests)}.items()),
@@ -138,20 +136,20 @@ class CreateSnapshots(Procedure[Premise]):
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a lane of one step for each guest."""
         limits, obstacles = self._limits(premise), dict(premise.obstacles)
-        # A group is taken as a whole, or not at all.
-        first = next((f"{vmid}: {why}" for vmid, why in premise.obstacles), "") if self.group else ""
+        # A group is snapshotted completely or not at all.
+        group_blocker = next((f"{vmid}: {reason}" for vmid, reason in premise.obstacles), "") if self.group else ""
         for place in premise.guests:
             step = self._take(place, premise)
-            if why := obstacles.get(place.vmid, first):
-                step = replace(step, gate=(partial(snapshot_guests.held_back, why=why),))
+            if reason := obstacles.get(place.vmid, group_blocker):
+                step = replace(step, gate=(partial(snapshot_guests.held_back, why=reason),))
             yield place.lane((step,), limits)
 
     def measured(self, premise: Premise, observe: Callable[[frozenset[Section]], ClusterFacts]) -> tuple[str, ...]:
-        """Look how far apart those of a group were taken."""
+        """Report how far apart in time the snapshots of a group were taken."""
         if not self.group:
             return ()
-        more = {Section.ZFS, Section.REPLICATION_CONFIG} if premise.with_ram else set[Section]()
-        facts = observe(frozenset({Section.GUEST_CONFIGS, *more}))
+        ram_sections = {Section.ZFS, Section.REPLICATION_CONFIG} if premise.with_ram else set[Section]()
+        facts = observe(frozenset({Section.GUEST_CONFIGS, *ram_sections}))
         vmids = [place.vmid for place in premise.guests]
         return (snapshot_guests.apart(facts, vmids, name=premise.name, with_ram=premise.with_ram),)
 
@@ -170,10 +168,10 @@ class CreateSnapshots(Procedure[Premise]):
             id=f"create/{vmid}",
             title=f"take snapshot {name} of {place.shown}{' with RAM' if ram else ''}",
             reads=READS,
-            # Who takes one looks once more at its lock, and the task begins only when its turn comes.
+            # The task checks the guest's lock again on the node, and starts only when its turn in the queue comes.
             allow_cached_facts=True,
             gate=(
-                *(partial(guest_marks.free, node=one.node, vmid=one.vmid) for one in together),
+                *(partial(guest_marks.free, node=member.node, vmid=member.vmid) for member in together),
                 partial(detached.idle, node=node, task=place.task),
             ),
             gate_timeout=self.wait,

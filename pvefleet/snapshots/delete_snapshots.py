@@ -1,4 +1,4 @@
-"""``snapshot.delete`` and ``snapshot.prune``: snapshots deleted, the oldest of a guest first, guests side by side."""
+"""``snapshot.delete`` and ``snapshot.prune``: delete each guest's snapshots oldest first, with guests in parallel."""
 
 from __future__ import annotations
 
@@ -36,16 +36,16 @@ from pvefleet.snapshots.snapshot_removal import Series
 from pvefleet.snapshots.snapshot_task import drop
 
 _LEFT = "snapshot-delete"
-"""The lock that a deletion leaves which was killed."""
+"""The lock that a killed deletion leaves behind."""
 
 
 @dataclass(frozen=True, slots=True)
 class JobToRun:
-    """A replication job that has to copy the guest before anything goes on.
+    """A replication job that must run before the procedure continues.
 
     Attributes:
-        since: when its last run began.
-        within: seconds that the new one may take.
+        since: the start time of the job's last run.
+        within: the timeout for the new run, in seconds.
     """
 
     place: JobPlace
@@ -55,14 +55,14 @@ class JobToRun:
 
 @dataclass(frozen=True, slots=True)
 class Going:
-    """What goes of one guest.
+    """The snapshots to delete from one guest.
 
     Attributes:
-        names: its snapshots, in the order in which they are deleted.
-        forced: those of them that take force, and may have it.
-        held: those that take force and may not, the last of all, each with what was seen.
-        jobs: what has to run first.
-        ready: ids of the guest's replication jobs that would run, should Proxmox VE want that of one only then.
+        names: the snapshots, in the order in which they are deleted.
+        forced: those of *names* that need a forced deletion, which the operator has accepted.
+        held: snapshots that need a forced deletion that was not accepted, each with the reason. Their steps come last.
+        jobs: the replication jobs that must run first.
+        ready: the IDs of the guest's runnable replication jobs, in case Proxmox VE requires a run during a deletion.
     """
 
     place: PlacedGuest
@@ -75,18 +75,18 @@ class Going:
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on."""
+    """The snapshots to delete, by guest."""
 
     going: tuple[Going, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class _Chosen:
-    """What a command line comes to.
+    """The guests and snapshots that a command line selects.
 
     Attributes:
-        going: those that lose snapshots, by number, with the names of these in the order in which they go.
-        spared: those whose data is on other nodes alone, with their snapshots.
+        going: the guests that lose snapshots, ordered by VMID, each with the snapshot names in deletion order.
+        spared: the guests that keep their snapshots, because their data exists only on other nodes.
     """
 
     meant: snapshot_guests.Meant
@@ -96,19 +96,19 @@ class _Chosen:
 
 @cached_per_facts
 def _known(_facts: ClusterFacts) -> dict[object, _Chosen]:
-    """Return what has been worked out of these facts, by the procedure that did: nothing yet."""
+    """Return the cache of selections for these facts, keyed by procedure. It is initially empty."""
     return {}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Deletion(Procedure[Premise]):
-    """What both commands do with the snapshots that they mean.
+    """The base of both commands, which differ only in the snapshots that they select.
 
     Attributes:
         guests: the selector.
-        on: names of nodes that it is narrowed to; none for the whole cluster.
-        wait: seconds for which a guest is waited for that is locked or being replicated.
-        accepted: the risks that were taken, as ``CODE:SUBJECT``.
+        on: the nodes to which the selector is restricted; empty for the whole cluster.
+        wait: seconds to wait for a guest that is locked or being replicated.
+        accepted: the accepted risks, as ``CODE:SUBJECT``.
     """
 
     reads: ClassVar[frozenset[Section]] = frozenset(
@@ -126,20 +126,19 @@ class _Deletion(Procedure[Premise]):
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} snapshot.list"
 
     def names(self, facts: ClusterFacts, guest: Guest) -> Sequence[str]:
-        """Return what is to go of a guest, in that order."""
+        """Return the names of the snapshots to delete from *guest*, in deletion order."""
         raise NotImplementedError
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         """Return the guests that lose snapshots, and the VMs that may pause during the deletion."""
-        losing = [going for going in premise.going if going.names]
-        if not losing:
+        affected = [deletion for deletion in premise.going if deletion.names]
+        if not affected:
             return ()
-        snapshots = count(sum(len(going.names) for going in losing), "snapshot")
-        vmids = {going.place.vmid for going in losing}
+        snapshots = count(sum(len(deletion.names) for deletion in affected), "snapshot")
+        vmids = {deletion.place.vmid for deletion in affected}
         guests = (guest for guest, _ in self._chosen(facts).going if guest.vmid in vmids)
         pausing = [guest.vmid for guest in guests if snapshot_removal.may_pause(facts, guest)]
         owners = f"{'guest' if len(vmids) == 1 else 'guests'} {listed(sorted(vmids))}"
@@ -149,48 +148,46 @@ class _Deletion(Procedure[Premise]):
         )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what is to be known of the guests and their snapshots."""
         chosen, subject = self._chosen(facts), facts.cluster or "cluster"
-        unknown = {guest.vmid: why for guest in chosen.meant.guests if (why := snapshot_guests.not_known(guest))}
+        unknown = {guest.vmid: reason for guest in chosen.meant.guests if (reason := snapshot_guests.not_known(guest))}
         yield from about(SNAPSHOTS_UNKNOWN, subject, "the snapshots of these guests could not be read:", unknown)
-        spared = {one.vmid: f"missing on {one.node}: {', '.join(one.missing)}" for one in chosen.spared}
+        spared = {guest.vmid: f"missing on {guest.node}: {', '.join(guest.missing)}" for guest in chosen.spared}
         message = "no snapshots are deleted from these guests, because their disks are missing:"
         yield from about(GUESTS_WITHOUT_DISKS, subject, message, spared)
-        losing = tuple(guest for guest, _ in chosen.going)
-        yield from snapshot_guests.findings(facts, replace(chosen.meant, guests=losing, templates=()))
+        affected = tuple(guest for guest, _ in chosen.going)
+        yield from snapshot_guests.findings(facts, replace(chosen.meant, guests=affected, templates=()))
         yield from snapshot_removal.removal_findings(facts, chosen.going)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return what goes of each guest."""
-        going = self._chosen(facts).going
-        return Premise(tuple(going_of(facts, guest, names, self.accepted) for guest, names in going))
+        selected = self._chosen(facts).going
+        return Premise(tuple(going_of(facts, guest, names, self.accepted) for guest, names in selected))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield a lane for each guest: the jobs that have to run first, then snapshot after snapshot."""
-        for going in premise.going:
-            steps = tuple(deletions(going, wait=self.wait, most=self.limits.node))
-            yield going.place.lane(steps, self.limits)
+        """Yield a lane for each guest: the replication jobs that must run first, then one deletion after another."""
+        for deletion in premise.going:
+            steps = tuple(deletions(deletion, wait=self.wait, most=self.limits.node))
+            yield deletion.place.lane(steps, self.limits)
 
     def _chosen(self, facts: ClusterFacts) -> _Chosen:
-        """Return what goes of each guest. Findings and premise both ask: there may be a hundred thousand snapshots."""
-        known, key = _known(facts), replace(self, accepted=())
-        if key not in known:
-            known[key] = self._choose(facts)
-        return known[key]
+        """Return the selection. It is cached, because findings and premise both need it for up to 100,000 snapshots."""
+        cache, key = _known(facts), replace(self, accepted=())
+        if key not in cache:
+            cache[key] = self._choose(facts)
+        return cache[key]
 
     def _choose(self, facts: ClusterFacts) -> _Chosen:
-        meant = snapshot_guests.meant(facts, self.guests, self.on)
-        every = ((guest, tuple(self.names(facts, guest))) for guest in (*meant.guests, *meant.templates))
-        losing = sorted(((guest, names) for guest, names in every if names), key=lambda pair: pair[0].vmid)
-        lost = lost_disks.guests_without_disks(facts) if losing else {}
-        going = tuple((guest, names) for guest, names in losing if guest.vmid not in lost)
-        spared = tuple(lost[guest.vmid] for guest, _ in losing if guest.vmid in lost)
-        return _Chosen(meant, going, spared)
+        selection = snapshot_guests.meant(facts, self.guests, self.on)
+        candidates = ((guest, tuple(self.names(facts, guest))) for guest in (*selection.guests, *selection.templates))
+        affected = sorted(((guest, names) for guest, names in candidates if names), key=lambda pair: pair[0].vmid)
+        lost = lost_disks.guests_without_disks(facts) if affected else {}
+        deletable = tuple((guest, names) for guest, names in affected if guest.vmid not in lost)
+        spared = tuple(lost[guest.vmid] for guest, _ in affected if guest.vmid in lost)
+        return _Chosen(selection, deletable, spared)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeleteSnapshots(_Deletion):
-    """Delete the snapshot of that name of each guest that has it."""
+    """Delete the named snapshot from each guest that has it."""
 
     name: ClassVar[str] = "snapshot.delete"
     reads: ClassVar[frozenset[Section]] = _Deletion.reads | {Section.VOLUMES}
@@ -198,21 +195,18 @@ class DeleteSnapshots(_Deletion):
     snapshot: str
 
     def summary_of(self, premise: Premise) -> str:
-        """Return the same with what the plan knows."""
-        return f"{self.summary} of {named([one.place.shown for one in premise.going], 'guest')}"
+        return f"{self.summary} of {named([deletion.place.shown for deletion in premise.going], 'guest')}"
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"delete snapshot {self.snapshot}"
 
     def names(self, facts: ClusterFacts, guest: Guest) -> Sequence[str]:  # noqa: ARG002 - the name alone decides
-        """Return the name where the guest has such a snapshot."""
         snapshots = guest.conf.snapshots if guest.conf else ()
-        return [one.name for one in snapshots if one.name == self.snapshot]
+        return [snapshot.name for snapshot in snapshots if snapshot.name == self.snapshot]
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return the guests that have it."""
+        """Return the guests that have the snapshot. Raise Refused if there are none."""
         premise = _Deletion.premise(self, facts)
         if not premise.going:
             hint = f"list the snapshots: {PROGRAM} snapshot.list"
@@ -225,9 +219,9 @@ class PruneSnapshots(_Deletion):
     """Delete the snapshots of a series that no rule keeps.
 
     Attributes:
-        now: seconds since the epoch, when the command was given: a plan must not change by being looked at.
-        coming: name of a snapshot that is taken first, and counts as well; empty where none is.
-        only_running: is that one taken of guests that run, and of no others?
+        now: the time of the command in seconds since the epoch. It is fixed, so that the plan is the same at each poll.
+        coming: the name of a snapshot that is taken first and counts toward the rules, or empty.
+        only_running: whether that snapshot is taken only of running guests.
     """
 
     name: ClassVar[str] = "snapshot.prune"
@@ -239,66 +233,67 @@ class PruneSnapshots(_Deletion):
     only_running: bool = False
 
     def summary_of(self, premise: Premise) -> str:
-        """Return the same with what the plan knows."""
-        return f"delete {count(sum(len(one.names) for one in premise.going), 'snapshot')} that no retention rule keeps"
+        total = sum(len(deletion.names) for deletion in premise.going)
+        return f"delete {count(total, 'snapshot')} that no retention rule keeps"
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return "delete the snapshots that no retention rule keeps"
 
     @property
     def nothing_to_do_reason(self) -> str:
-        """Why nothing has to be done, where there is no step."""
         return "the retention rules keep all snapshots"
 
     def names(self, facts: ClusterFacts, guest: Guest) -> Sequence[str]:
-        """Return what no rule keeps."""
         takes = not self.only_running or guest.state is GuestState.RUNNING
         coming = self.coming if takes else ""
         return snapshot_removal.pruned(facts, guest, self.series, self.keep, now=self.now, coming=coming)
 
 
 def going_of(facts: ClusterFacts, guest: Guest, names: Sequence[str], accepted: Collection[str]) -> Going:
-    """Return what has to be known to delete these snapshots in this order. *accepted* are ``CODE:SUBJECT``."""
-    # With one that does not run there is no use in waiting: the deletion says so at once.
-    ready = [one for one in jobs_of(facts, guest) if not snapshot_removal.stuck_job(facts, one)] if names else []
-    first = runs_first(facts, guest) if ready else ()
-    taking_force = snapshot_removal.forced(facts, guest, names)
-    key = {name: f"{code}:{guest.vmid}/{name}" for name, (code, _) in taking_force.items()}
-    held = {name for name in taking_force if key[name] not in accepted}
+    """Plan the deletion of the snapshots *names* in that order. *accepted* holds ``CODE:SUBJECT`` entries."""
+    # Do not wait for a job that cannot run: the deletion then reports the problem immediately.
+    runnable_jobs = (
+        [job for job in jobs_of(facts, guest) if not snapshot_removal.stuck_job(facts, job)] if names else []
+    )
+    required_jobs = runs_first(facts, guest) if runnable_jobs else ()
+    needs_force = snapshot_removal.forced(facts, guest, names)
+    accept_keys = {name: f"{code}:{guest.vmid}/{name}" for name, (code, _) in needs_force.items()}
+    blocked = {name for name in needs_force if accept_keys[name] not in accepted}
     return Going(
         place_of(facts, guest),
-        tuple(name for name in names if name not in held),
-        tuple(name for name in taking_force if name not in held),
-        tuple((name, f"{why} ({key[name]})") for name, (_, why) in taking_force.items() if name in held),
-        tuple(job_to_run(facts, one) for one in ready if one in first),
-        tuple(one.job for one in ready),
+        tuple(name for name in names if name not in blocked),
+        tuple(name for name in needs_force if name not in blocked),
+        tuple(
+            (name, f"{reason} ({accept_keys[name]})") for name, (_, reason) in needs_force.items() if name in blocked
+        ),
+        tuple(job_to_run(facts, job) for job in runnable_jobs if job in required_jobs),
+        tuple(job.job for job in runnable_jobs),
     )
 
 
 def deletions(going: Going, *, wait: float, most: int) -> Iterator[Step]:
-    """Yield the steps: the jobs that have to run first, then snapshot after snapshot.
+    """Yield the steps for one guest: the replication jobs that must run first, then one deletion after another.
 
-    *wait* are the seconds for which the guest is waited for. At *most* so many tasks run on its node at the same time.
+    *wait* is the time in seconds to wait for the guest. *most* limits the concurrent tasks on the guest's node.
     """
     yield from map(replicate, going.jobs)
     for name in going.names:
         yield delete(going.place, name, force=name in going.forced, jobs=going.ready, wait=wait, most=most)
-    for name, why in going.held:
+    for name, reason in going.held:
         step = delete(going.place, name, wait=0.0, most=most)
-        yield replace(step, gate=(partial(snapshot_guests.held_back, why=why),))
+        yield replace(step, gate=(partial(snapshot_guests.held_back, why=reason),))
 
 
 def job_to_run(facts: ClusterFacts, place: JobPlace) -> JobToRun:
-    """Return a job with what is known of its runs."""
+    """Return the job with the start time of its last run and the timeout for its next run."""
     view = snapshot_disks.view(facts)
     since, _ = job_run.last_begun(view, place)
     return JobToRun(place, since, job_run.patience(view, place))
 
 
 def replicate(job: JobToRun) -> Step:
-    """Return the step that has the job run, unless every disk has the snapshot of its last good run."""
+    """Return a step that runs the job, unless every disk has the snapshot of the job's last successful run."""
     step = run_step(job.place, since=job.since, within=job.within)
     return replace(
         step,
@@ -311,21 +306,21 @@ def replicate(job: JobToRun) -> Step:
 def delete(
     place: PlacedGuest, name: str, *, force: bool = False, jobs: Sequence[str] = (), wait: float, most: int
 ) -> Step:
-    """Return the step that deletes a snapshot, by *force* without Proxmox VE's checks.
+    """Return a step that deletes a snapshot. *force* bypasses Proxmox VE's checks.
 
-    *jobs* are ids of replication jobs that are run where Proxmox VE wants that before.
+    *jobs* are the IDs of replication jobs to run if Proxmox VE requires that before the deletion.
     """
     node, vmid = place.node, place.vmid
-    gate, free = _before(place, force=force)
+    gate, unlock_command = _before(place, force=force)
     return Step(
         id=f"delete/{vmid}/{name}",
         title=f"{'force-delete' if force else 'delete'} snapshot {name} of {place.shown}",
         reads=READS,
-        # Locks and tasks are looked at once more on the node, and the task begins only when its turn comes.
+        # Locks and tasks are checked again on the node, and the task starts only when its turn in the queue comes.
         allow_cached_facts=True,
         gate=gate,
         gate_timeout=wait,
-        act=(free, drop(place, name, force=force, jobs=jobs, most=most)),
+        act=(unlock_command, drop(place, name, force=force, jobs=jobs, most=most)),
         done=(partial(guest_marks.lacks_snapshot, node=node, vmid=vmid, name=name),),
         settled=(partial(guest_marks.went_well, node=node, vmid=vmid, task=place.task, name=name, takes=False),),
         watch=(queue_ended(node),),
@@ -335,7 +330,7 @@ def delete(
 
 @lru_cache(maxsize=64)
 def _before(place: PlacedGuest, *, force: bool) -> tuple[tuple[Check, ...], Command]:
-    """Return what is asked before a deletion and what takes off a lock: the same for every snapshot of a guest."""
+    """Return the gate of a deletion and the command that removes a stale lock. All snapshots of a guest share them."""
     locks = (_LEFT, "snapshot") if force else (_LEFT,)
     gate = (
         partial(guest_marks.free, node=place.node, vmid=place.vmid, but=locks),

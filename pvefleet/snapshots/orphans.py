@@ -1,4 +1,4 @@
-"""Snapshots that are on a disk alone, or in a configuration alone: those on ZFS, and all of them in one report."""
+"""``snapshot.orphans``: find snapshots that exist only on a ZFS disk or only in a configuration; build the report."""
 
 from __future__ import annotations
 
@@ -26,27 +26,32 @@ from pvefleet.snapshots.report import Orphan, OrphanKind, OrphansReport
 _VOLUME = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-[^/]*$")
 _JOB = re.compile(rf"{REPLICATION}([0-9]+-[0-9]+)_[0-9]+__")
 Place = tuple[str, int]
-"""A node and a guest's number."""
+"""A node name and a VMID."""
 Disks = Mapping[str, tuple[str, ...]]
 """The names of the snapshots of each dataset."""
 
 
 def orphans(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()) -> OrphansReport:
-    """Return the report of ``snapshot.orphans``; takes and raises what :func:`.guest_list.choose` does."""
+    """Return the report of ``snapshot.orphans``. Arguments and errors are those of :func:`.guest_list.choose`."""
     chosen = choose(facts, selector, on)
-    # What their configurations have, and their nodes have not, is on the copies that are left of them.
-    everyone = guests_without_disks(facts)
-    lost = {guest.vmid: everyone[guest.vmid] for guest in chosen.guests if guest.vmid in everyone}
+    # Skip guests without disks: the snapshots in their configurations still exist on their remaining replicas.
+    without_disks = guests_without_disks(facts)
+    lost = {guest.vmid: without_disks[guest.vmid] for guest in chosen.guests if guest.vmid in without_disks}
     chosen = replace(chosen, guests=tuple(guest for guest in chosen.guests if guest.vmid not in lost))
     disks = _disks(facts, on)
-    found = [one for guest in chosen.guests for one in _of_guest(facts, guest, disks.get((guest.node, guest.vmid), {}))]
+    found = [
+        orphan for guest in chosen.guests for orphan in _of_guest(facts, guest, disks.get((guest.node, guest.vmid), {}))
+    ]
     everywhere = selector.text == "@all" and chosen.inventory.known
-    everybody = {guest.vmid for guest in chosen.inventory.guests}
+    all_vmids = {guest.vmid for guest in chosen.inventory.guests}
     if everywhere:
         found += [
-            one for place, mine in disks.items() if place[1] not in everybody for one in _of_nobody(facts, place, mine)
+            orphan
+            for place, guest_disks in disks.items()
+            if place[1] not in all_vmids
+            for orphan in _of_nobody(facts, place, guest_disks)
         ]
-    found += _memory(facts, chosen.guests, everybody if everywhere else None, on)
+    found += _memory(facts, chosen.guests, all_vmids if everywhere else None, on)
     found += volume_orphans.of_guests(facts, chosen.guests)
     found += volume_orphans.of_nobody(facts, chosen.inventory.guests, on) if everywhere else ()
     unread = volume_orphans.unread(facts, chosen.guests, on, everywhere=everywhere)
@@ -54,13 +59,13 @@ def orphans(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()) -> 
         *pools(facts),
         *(node.name for node in facts.responding_nodes if node.volumes and node.volumes.value is not None),
     }
-    told = lost_disk_findings(view(facts), lost.values(), {})
-    shared = common(facts, (*chosen.findings, *told, *unread), read=len(read), unclear=chosen.unclear)
+    disk_findings = lost_disk_findings(view(facts), lost.values(), {})
+    shared = common(facts, (*chosen.findings, *disk_findings, *unread), read=len(read), unclear=chosen.unclear)
     if found:
         shared["exit_code"] = worst_exit([shared["exit_code"], ExitCode.WARNING])
     return OrphansReport(
         **shared,
-        orphans=tuple(sorted(found, key=lambda one: (one.vmid, one.node, one.dataset, one.snapshot))),
+        orphans=tuple(sorted(found, key=lambda orphan: (orphan.vmid, orphan.node, orphan.dataset, orphan.snapshot))),
     )
 
 
@@ -71,15 +76,15 @@ def _disks(facts: ClusterFacts, on: Sequence[str]) -> Mapping[Place, Disks]:
         for dataset, snapshots in pool.snapshots.items() if not on or node in on else ():
             match = _VOLUME.search(dataset)
             if match is not None:
-                found.setdefault((node, int(match[1])), {})[dataset] = tuple(one.name for one in snapshots)
+                found.setdefault((node, int(match[1])), {})[dataset] = tuple(snapshot.name for snapshot in snapshots)
     return found
 
 
 def _of_guest(facts: ClusterFacts, guest: Guest, disks: Disks) -> Iterator[Orphan]:
-    """Yield where a guest's own disks and its configuration differ. Copies on other nodes are replication's matter."""
+    """Yield the differences between a guest's disks and its configuration. Replicas on other nodes are not checked."""
     if guest.conf is None:
         return
-    known = {one.name for one in guest.conf.snapshots} | OWN
+    known = {snapshot.name for snapshot in guest.conf.snapshots} | OWN
     for dataset, names in disks.items():
         for name in names:
             kind = None if name in known else _kind(name, view(facts))
@@ -92,55 +97,55 @@ def _of_guest(facts: ClusterFacts, guest: Guest, disks: Disks) -> Iterator[Orpha
 
 
 def _of_nobody(facts: ClusterFacts, place: Place, disks: Disks) -> Iterator[Orphan]:
-    """Yield the snapshots of a guest that does not exist.
+    """Yield the snapshots on the disks of a guest that does not exist.
 
-    Its configuration may have been lost alone. The moment that its disks have in common stays: without it they are no
-    copy any more that anybody could go on from.
+    The guest may only have lost its configuration. No removal command is given for the newest snapshot that all its
+    disks share, because without it the disks are no longer a usable replica.
     """
     latest = latest_common([frozenset(names) for names in disks.values()])
     for dataset, names in disks.items():
         for name in names:
-            found = _orphan(facts, OrphanKind.NO_GUEST, place, dataset, name)
-            yield replace(found, command="") if latest and name == latest[1] else found
+            orphan = _orphan(facts, OrphanKind.NO_GUEST, place, dataset, name)
+            yield replace(orphan, command="") if latest and name == latest[1] else orphan
 
 
 def _memory(
     facts: ClusterFacts, guests: Sequence[Guest], everybody: Collection[int] | None, on: Sequence[str]
 ) -> Iterator[Orphan]:
-    """Yield the memory on ZFS that no configuration names: deleting a snapshot may have left it.
+    """Yield the RAM volumes on ZFS that no configuration refers to. A snapshot deletion may have left them behind.
 
-    *everybody* are the numbers of every guest there is; None where others than *guests* are of no interest.
+    *everybody* holds the VMIDs of all guests in the cluster, or is None to check only *guests*.
     """
     storages = view(facts).storages
     if storages is None:
-        # Without them no volume of a configuration is known by its dataset.
+        # Without the storage definitions, volumes in a configuration cannot be mapped to datasets.
         return
-    mine = {(guest.node, guest.vmid): guest for guest in guests}
+    selected = {(guest.node, guest.vmid): guest for guest in guests}
     for node, pool in pools(facts).items():
         for dataset in pool.datasets if not on or node in on else ():
             match = MEMORY.fullmatch(dataset.rpartition("/")[2])
             if match is None:
                 continue
             vmid, name = int(match[1]), match[2]
-            guest, kind = mine.get((node, vmid)), OrphanKind.NO_ENTRY
+            guest, kind = selected.get((node, vmid)), OrphanKind.NO_ENTRY
             if everybody is not None and vmid not in everybody:
                 kind = OrphanKind.NO_GUEST
             elif guest is None or guest.conf is None or guest.at_work:
-                # A snapshot that is being taken has its memory before its entry says so.
+                # While a snapshot is being taken, its RAM volume exists before the configuration refers to it.
                 continue
             elif dataset in {
-                dataset_of(one, storages) for one in memory_of(guest.conf) if one.partition(":")[0] in storages
+                dataset_of(volume, storages) for volume in memory_of(guest.conf) if volume.partition(":")[0] in storages
             }:
                 continue
             yield Orphan(kind, node, vmid, dataset, name, _size(facts, node, dataset), f"zfs destroy {dataset}")
 
 
 def _kind(name: str, replication: ReplicationView) -> OrphanKind | None:
-    """Return what a snapshot lacks that no configuration knows; None where nothing is known to be missing."""
+    """Classify a snapshot that is not in the configuration. Return None if it is not known to be an orphan."""
     job = _JOB.fullmatch(name)
     if job is None:
         return OrphanKind.NO_ENTRY
-    known = replication.file is None or any(one.id == job[1] for one in replication.jobs)
+    known = replication.file is None or any(configured.id == job[1] for configured in replication.jobs)
     return None if known else OrphanKind.NO_JOB
 
 
@@ -151,5 +156,5 @@ def _orphan(facts: ClusterFacts, kind: OrphanKind, place: Place, dataset: str, n
 
 
 def _size(facts: ClusterFacts, node: str, name: str) -> int | None:
-    seen = next(one.snapshot_sizes for one in facts.responding_nodes if one.name == node)
-    return (seen.value or {}).get(name) if seen else None
+    sizes = next(node_facts.snapshot_sizes for node_facts in facts.responding_nodes if node_facts.name == node)
+    return (sizes.value or {}).get(name) if sizes else None

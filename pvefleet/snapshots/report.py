@@ -1,4 +1,4 @@
-"""The report of ``snapshot.list``: what trees and JSON render."""
+"""The reports of ``snapshot.list``, ``snapshot.config`` and ``snapshot.orphans``."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ class SnapshotConfigReport:
 
     Attributes:
         cluster: the cluster's name.
-        vmid: the guest's number.
-        node: its owner.
+        vmid: the guest's VMID.
+        node: the node that owns the guest.
         snapshot: the snapshot's name.
-        options: key and value, sorted by key.
-        diff: what a rollback would change: ``-`` as it is now, ``+`` as it was; null where that was not asked for.
+        options: pairs of key and value, sorted by key.
+        diff: what a rollback would change (``-`` current value, ``+`` snapshot's value); null if not requested.
         taken_at: when the nodes were read, UTC ISO 8601.
     """
 
@@ -34,36 +34,36 @@ class SnapshotConfigReport:
 
     @property
     def exit_code(self) -> ExitCode:
-        """0."""
+        """Always 0."""
         return ExitCode.OK
 
 
 class OrphanKind(StrEnum):
-    """What is missing of a snapshot."""
+    """The reason why a snapshot is an orphan."""
 
     NO_ENTRY = "no-entry"
-    """A disk has it, and the guest's configuration does not."""
+    """The snapshot is on a disk, but not in the guest's configuration."""
     NO_GUEST = "no-guest"
-    """It is of a guest that does not exist."""
+    """The snapshot belongs to a guest that does not exist."""
     NO_JOB = "no-job"
-    """It is of a replication job that does not exist."""
+    """The snapshot belongs to a replication job that does not exist."""
     NO_DISK = "no-disk"
-    """The guest's configuration has it, and a disk does not."""
+    """The snapshot is in the guest's configuration, but missing on a disk."""
 
 
 @dataclass(frozen=True, slots=True)
 class Orphan:
-    """One snapshot of one disk.
+    """An orphaned snapshot of one disk.
 
     Attributes:
         kind: what is missing.
-        node: where the disk is.
-        vmid: the guest's number.
-        dataset: the disk: a dataset of ZFS, else a volume such as ``local-lvm:vm-100-disk-0``; or the volume that a
-            snapshot's memory is in, ``vm-100-state-NAME``.
+        node: the node that has the disk.
+        vmid: the guest's VMID.
+        dataset: the disk, as a ZFS dataset or as a volume such as ``local-lvm:vm-100-disk-0``; or the volume that holds
+            a snapshot's RAM, ``vm-100-state-NAME``.
         snapshot: the snapshot's name.
-        bytes: what deleting it would free; null where that was not read, or there is nothing.
-        command: what removes it, on its node; empty where others may stand on it.
+        bytes: the space that deleting it would free; null if the size was not read or nothing is on the disk.
+        command: the command that removes it, to be run on its node; empty if other data may depend on the snapshot.
     """
 
     kind: OrphanKind
@@ -77,12 +77,12 @@ class Orphan:
 
 @dataclass(frozen=True, slots=True)
 class OrphansReport(ClusterReport):
-    """Snapshots that a disk or a configuration has alone.
+    """Snapshots that exist only on a disk or only in a configuration.
 
-    Only nodes that said what their disks hold count as read, and any orphan is a warning.
+    A node counts as read only if it reported the contents of its disks. Any orphan makes the result a warning.
 
     Attributes:
-        orphans: by guest.
+        orphans: the orphans, ordered by guest.
     """
 
     about = "snapshots"
@@ -91,36 +91,36 @@ class OrphansReport(ClusterReport):
 
     @property
     def besides(self) -> str:
-        """An orphan is no finding: it stands in the list."""
+        """The number of orphans as text. Orphans are listed separately and are not findings."""
         number = len(self.orphans)
         return f"{number} orphaned snapshot{'s' if number > 1 else ''}" if number else ""
 
 
 class SnapshotState(StrEnum):
-    """Is a snapshot whole?"""
+    """Whether a snapshot is complete."""
 
     COMPLETE = "complete"
     MAKING = "making"
-    """Begun and not finished (``snapstate: prepare``)."""
+    """Its creation has started but not finished (``snapstate: prepare``)."""
     DELETING = "deleting"
-    """Its deletion has begun and is not finished (``snapstate: delete``)."""
+    """Its deletion has started but not finished (``snapstate: delete``)."""
     OTHER = "other"
-    """Another word of the configuration; it is in ``snapstate``."""
+    """The configuration has another state, which is given in ``snapstate``."""
 
 
 class SnapshotOrigin(StrEnum):
-    """Who made a snapshot, as far as its name tells."""
+    """What created a snapshot, as inferred from its name."""
 
     MANUAL = "manual"
-    """Nothing speaks for a tool."""
+    """The name does not indicate a tool."""
     AUTOMATIC = "automatic"
-    """Named by a schedule: ``auto…`` with a time."""
+    """A schedule: the name is ``auto…`` with a timestamp."""
     REPLICATION = "replication"
     MIGRATION = "migration"
     BACKUP = "backup"
-    """``vzdump`` of a container: there only while a backup runs, or left behind by one."""
+    """``vzdump`` of a container. The snapshot exists only during a backup, unless a backup left it behind."""
     TEMPLATE = "template"
-    """``__base__``, which linked clones stand on."""
+    """``__base__``, on which linked clones are based."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,18 +128,18 @@ class ListedSnapshot:
     """One snapshot.
 
     Attributes:
-        name: its name.
-        parent: the snapshot it was taken on; null without one, or where that does not exist.
-        depth: how many snapshots it stands on.
-        taken_at: when, UTC ISO 8601; null where the configuration does not say.
-        age_seconds: from then to the reading; below 0 where the clocks disagree.
-        ram: does it hold the guest's memory?
-        bytes: what deleting it would free, its memory included; null where the storage does not tell.
-        state: is it whole?
-        snapstate: the configuration's own word; empty for a whole one.
-        at_work: for one that is not whole: does a task work on the guest? null where nobody could say.
+        name: the snapshot's name.
+        parent: the parent snapshot; null if there is none or it does not exist.
+        depth: the number of ancestors.
+        taken_at: the creation time in UTC ISO 8601; null if the configuration has none.
+        age_seconds: the age when the nodes were read; negative if the clocks disagree.
+        ram: whether the snapshot includes the guest's RAM.
+        bytes: the space that deleting it would free, including saved RAM; null if the storage does not report it.
+        state: whether the snapshot is complete.
+        snapstate: the value in the configuration; empty for a complete snapshot.
+        at_work: for an incomplete snapshot, whether a task is running on the guest; null if unknown.
         origin: see :class:`SnapshotOrigin`.
-        description: what its maker wrote.
+        description: the snapshot's description.
     """
 
     name: str
@@ -161,14 +161,14 @@ class GuestSnapshots:
     """A guest with its snapshots.
 
     Attributes:
-        vmid: its number.
+        vmid: the guest's VMID.
         type: ``qemu`` or ``lxc``.
-        name: its name; empty where it has none, null where nobody could say.
+        name: the guest's name; empty if it has none, null if unknown.
         node: the node that owns its configuration.
-        config_from: the node whose copy of the configuration this is; empty where none was read.
-        lock: its lock; empty without one, null where no configuration was read.
-        current_parent: the snapshot that the guest stands on now (``current`` of the native lists); null without one.
-        snapshots: its snapshots, each after the one it stands on, siblings by age; null where no configuration was
+        config_from: the node from which the configuration was read; empty if it was not read.
+        lock: the guest's lock; empty if it is not locked, null if the configuration was not read.
+        current_parent: the parent snapshot of the current state (``current`` in the native lists); null if it has none.
+        snapshots: the snapshots, with parents before children and siblings by age; null if the configuration was not
             read.
     """
 
@@ -184,14 +184,14 @@ class GuestSnapshots:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotListReport(ClusterReport):
-    """The whole of ``snapshot.list``.
+    """The result of ``snapshot.list``.
 
     Attributes:
-        selector: what was asked for.
-        guests_total: how many guests the cluster has, as far as is known.
-        snapshots_total: snapshots of the selected guests.
-        ram_total: those of them that hold memory.
-        guests: the selected guests, by number, also those without snapshots.
+        selector: the guest selector.
+        guests_total: the number of known guests in the cluster.
+        snapshots_total: the number of snapshots of the selected guests.
+        ram_total: the number of those snapshots that include RAM.
+        guests: the selected guests, ordered by VMID, including those without snapshots.
     """
 
     about = "snapshots"
@@ -204,5 +204,5 @@ class SnapshotListReport(ClusterReport):
 
     @property
     def names(self) -> Iterator[str]:
-        """What ``-o name`` prints."""
-        return (f"{guest.vmid} {one.name}" for guest in self.guests for one in guest.snapshots or ())
+        """The lines that ``-o name`` prints."""
+        return (f"{guest.vmid} {snapshot.name}" for guest in self.guests for snapshot in guest.snapshots or ())

@@ -1,7 +1,7 @@
-"""Which snapshots of a series are kept: the newest, one for each hour, day, week and month. Pure; knows no guest.
+"""Retention rules for a series of snapshots: keep the newest, and one per hour, day, week and month.
 
-The rules count as those of Proxmox VE's own pruning of backups. Each goes from the newest to the oldest, keeps the
-newest of each period, counts only periods that have one, and leaves alone what an earlier rule has decided.
+The rules count like Proxmox VE's backup pruning. Each rule goes from the newest to the oldest snapshot, keeps the
+newest of each period, counts only periods that have a snapshot, and skips what an earlier rule has decided.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from datetime import datetime, tzinfo
 
 @dataclass(frozen=True, slots=True)
 class Keep:
-    """What is kept. Numbers are of periods that have a snapshot, not of days gone by.
+    """The retention rules. Counts refer to periods that have a snapshot, not to elapsed time.
 
     Attributes:
-        last: so many of the newest.
-        hourly, daily, weekly, monthly: the newest of so many hours, days, ISO weeks, months.
-        older_than: nothing younger than so many seconds goes, whatever the other rules say; None for no such limit.
+        last: the number of newest snapshots to keep.
+        hourly, daily, weekly, monthly: keep the newest snapshot of this many hours, days, ISO weeks and months.
+        older_than: keep every snapshot younger than this many seconds, regardless of the other rules. None disables it.
     """
 
     last: int = 0
@@ -30,90 +30,90 @@ class Keep:
 
     @property
     def by_number(self) -> bool:
-        """Does any rule keep a number of snapshots?"""
+        """Whether any count-based rule is set."""
         return any((self.last, self.hourly, self.daily, self.weekly, self.monthly))
 
 
 @dataclass(frozen=True, slots=True)
 class DatedSnapshot:
-    """One snapshot of a series, taken at so many seconds since the epoch."""
+    """A snapshot's name and its time in seconds since the epoch."""
 
     name: str
     at: int
 
 
 def hour(at: datetime) -> Hashable:
-    """Return the hour that a moment is in. The one that the clock goes through twice in autumn is two."""
+    """Return the hour that contains *at*. The hour that repeats when daylight saving time ends counts as two."""
     return at.year, at.month, at.day, at.hour, at.utcoffset()
 
 
 def day(at: datetime) -> Hashable:
-    """Return the day that a moment is in: one of 23 or 25 hours is a day as well."""
+    """Return the calendar day that contains *at*, which may have 23 or 25 hours."""
     return at.year, at.month, at.day
 
 
 def week(at: datetime) -> Hashable:
-    """Return the ISO week that a moment is in: those around New Year belong to one year as a whole."""
+    """Return the ISO week that contains *at*. A week that spans New Year belongs entirely to one year."""
     return at.isocalendar()[:2]
 
 
 def month(at: datetime) -> Hashable:
-    """Return the month that a moment is in."""
+    """Return the month that contains *at*."""
     return at.year, at.month
 
 
 def to_delete(
     series: Sequence[DatedSnapshot], keep: Keep, *, now: float, zone: tzinfo, newest: int = 0
 ) -> tuple[str, ...]:
-    """Return what goes, the oldest first; nothing without a rule.
+    """Return the names of the snapshots to delete, oldest first. Without any rule, nothing is deleted.
 
     Args:
-        series: the snapshots that the rules are for; of two of one second the later one stands behind.
+        series: the snapshots that the rules apply to. Of two snapshots in the same second, the later must come last.
         now: seconds since the epoch.
-        zone: where a day begins at midnight.
-        newest: when the newest snapshot was taken that the guest has besides these; 0 without one. By age alone the
-            newest of all never goes.
+        zone: the time zone that defines the periods.
+        newest: the time of the guest's newest snapshot outside *series*, or 0. An age limit alone never deletes the
+            guest's newest snapshot.
     """
-    ordered = sorted(series, key=lambda one: one.at)
+    ordered = sorted(series, key=lambda snapshot: snapshot.at)
     if keep.older_than is None and not keep.by_number:
         return ()
-    going = ordered
+    candidates = ordered
     if keep.by_number:
-        held = _held(ordered, keep, zone)
-        going = [one for at, one in enumerate(ordered) if at not in held]
+        kept = _held(ordered, keep, zone)
+        candidates = [snapshot for index, snapshot in enumerate(ordered) if index not in kept]
     elif ordered and ordered[-1].at >= newest:
-        going = ordered[:-1]
+        candidates = ordered[:-1]
     limit = now if keep.older_than is None else now - keep.older_than
-    return tuple(one.name for one in going if one.at < limit or keep.older_than is None)
+    return tuple(snapshot.name for snapshot in candidates if snapshot.at < limit or keep.older_than is None)
 
 
 def _held(ordered: Sequence[DatedSnapshot], keep: Keep, zone: tzinfo) -> set[int]:
-    """Return the places of those that a rule holds."""
+    """Return the indexes in *ordered* of the snapshots that a count-based rule keeps."""
     count = len(ordered)
-    moments = [datetime.fromtimestamp(one.at, zone) for one in ordered]
-    held = set(range(max(0, count - keep.last), count))
-    decided = set(held)
+    times = [datetime.fromtimestamp(snapshot.at, zone) for snapshot in ordered]
+    kept = set(range(max(0, count - keep.last), count))
+    decided = set(kept)
     rules: tuple[tuple[int, Callable[[datetime], Hashable]], ...] = (
         (keep.hourly, hour),
         (keep.daily, day),
         (keep.weekly, week),
         (keep.monthly, month),
     )
-    for most, period in rules:
-        if not most:
+    for limit, period in rules:
+        if not limit:
             continue
-        have = {period(moments[at]) for at in held}
-        new: set[Hashable] = set()
-        for at in range(count - 1, -1, -1):
-            if at in decided:
+        covered = {period(times[index]) for index in kept}
+        new_periods: set[Hashable] = set()
+        for index in range(count - 1, -1, -1):
+            if index in decided:
                 continue
-            its = period(moments[at])
-            if its in have:
+            own_period = period(times[index])
+            if own_period in covered:
                 continue
-            if its not in new:
-                if len(new) >= most:
+            if own_period not in new_periods:
+                if len(new_periods) >= limit:
                     break
-                new.add(its)
-                held.add(at)
-            decided.add(at)
-    return held
+                new_periods.add(own_period)
+                kept.add(index)
+            decided.add(index)
+    return kept

@@ -1,7 +1,7 @@
-"""``snapshot.rollback``: a guest goes back to a snapshot, and HA and replication go along.
+"""``snapshot.rollback``: roll a guest back to a snapshot, in coordination with HA and replication.
 
-Proxmox VE stops the guest before it has proved that it can write the guest's configuration. So quorum and a real write
-come first, by the very script that begins the rollback.
+Proxmox VE stops the guest before it has verified that it can write the guest's configuration. The script that starts
+the rollback therefore first checks for quorum with a real write.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ from pvefleet.snapshots.snapshot_removal import removal_findings, stuck_job
 _SIDS = {"qemu": "vm", "lxc": "ct"}
 _PROBE_SECONDS = 15.0
 
-# By a process of its own, which lives on if this one is killed: nobody else would ever remove the file.
+# The probe is a separate process that survives if this script is killed, because nothing else would remove the file.
 _PROBE = f"""\
 timeout 10 sh -c 'touch "$1" && rm "$1"' probe "/etc/pve/local/pvefleet-$1" && exit 0
 echo "/etc/pve is not writable: the rollback would stop the guest and then fail"
@@ -64,13 +64,13 @@ exit {REFUSED}
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on.
+    """The guest, and what must happen before and after its rollback.
 
     Attributes:
-        newer: snapshots that are deleted first, the newest first, and what that takes.
-        wanted: what HA wants of it; empty where it is not under HA.
-        jobs: replication jobs that follow afterwards.
-        given_up: the guest, where HA has it in error.
+        newer: the newer snapshots that are deleted first, newest first, and what their deletion requires.
+        wanted: the requested HA state; empty if the guest is not an HA resource.
+        jobs: the replication jobs to run afterwards.
+        given_up: the guest's HA resource, if it is in the error state.
         promises: the guest's state at the end; empty if it cannot be predicted, and in an older release's journal.
     """
 
@@ -84,14 +84,14 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class RollbackGuest(Procedure[Premise]):
-    """Take a guest back to a snapshot.
+    """Roll a guest back to a snapshot.
 
     Attributes:
-        guest: the selector; it means one.
-        now: when the command was given, in seconds since the epoch: it tells this rollback from any other.
-        start: is the guest started afterwards?
-        wait: seconds for which the guest is waited for where it is locked or being replicated.
-        accepted: the risks that were taken, as ``CODE:SUBJECT``.
+        guest: a selector that matches exactly one guest.
+        now: the time of the command in seconds since the epoch, which distinguishes this rollback from others.
+        start: start the guest afterwards.
+        wait: seconds to wait for the guest if it is locked or being replicated.
+        accepted: the accepted risks, as ``CODE:SUBJECT``.
     """
 
     name: ClassVar[str] = "snapshot.rollback"
@@ -111,16 +111,14 @@ class RollbackGuest(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"roll back guest {self.guest} to snapshot {self.snapshot}"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} guest.list"
 
     def confirmation_text(self, premise: Premise | None) -> str:  # noqa: ARG002
-        """Everything that the guest has written since is lost: both names have to be typed."""
+        """Require the guest and the snapshot name, because all data written since the snapshot is lost."""
         return f"{self.guest} {self.snapshot}"
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
@@ -141,7 +139,6 @@ class RollbackGuest(Procedure[Premise]):
         return tuple(lines)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what is in the way, and what is lost."""
         guest = snapshot_guests.only(facts, self.guest)
         snapshot = snapshot_called(guest, self.snapshot)
         yield from rollback_findings(facts, guest, snapshot)
@@ -151,30 +148,29 @@ class RollbackGuest(Procedure[Premise]):
         yield from removal_findings(facts, [(guest, in_the_way(facts, guest, snapshot).ours)])
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return the guest, what goes before, and who follows."""
         guest = snapshot_guests.only(facts, self.guest)
         snapshot = snapshot_called(guest, self.snapshot)
         newer = in_the_way(facts, guest, snapshot)
-        # Where nobody could say, a finding refuses it.
+        # If the HA state is unknown, a finding refuses the rollback.
         wanted = _wanted(facts, guest) or ""
         jobs = [job_to_run(facts, place) for place in jobs_of(facts, guest) if not stuck_job(facts, place)]
-        going = going_of(facts, guest, newer.ours, self.accepted)
+        newer_deletions = going_of(facts, guest, newer.ours, self.accepted)
         given_up = ha_commands.given_up(facts, sids=(_sid(guest),))
         place = PlacedGuest(guest.vmid, guest.type, guest.node)
         promise = GuestPromise(guest.vmid, guest.type, self.start or snapshot.vmstate, guest.node)
-        return Premise(place, going, wanted, tuple(jobs), given_up, _promises(facts, promise, wanted))
+        return Premise(place, newer_deletions, wanted, tuple(jobs), given_up, _promises(facts, promise, wanted))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield one lane: newer snapshots, the rollback, replication; around them the guest is left alone by HA."""
+        """Yield one lane: delete newer snapshots, roll back, then replicate. HA ignores the guest meanwhile."""
         place = premise.place
         steps = list(deletions(premise.newer, wait=self.wait, most=1))
-        # The same job may have to run before, and has to run again afterwards.
+        # The same job may run both before and after the rollback, and step IDs must be unique.
         steps = [replace(step, id=f"before/{step.id}") if step.id.startswith("run/") else step for step in steps]
         steps += [self._roll_back(place), *(replicate(job) for job in premise.jobs)]
         first, *others = ha_commands.around(
             steps, sid=_sid(place), state=premise.wanted, through=place.node, given_up=premise.given_up
         )
-        # Waited for before HA looks away, not meanwhile.
+        # Wait for the guest before HA starts to ignore it, not afterwards.
         free = partial(guest_marks.free, node=place.node, vmid=place.vmid)
         first = replace(first, gate=(*first.gate, free), gate_reads=first.gate_reads | READS, gate_timeout=self.wait)
         yield Lane((first, *others, *guest_state.verification_step(premise.promises)))
@@ -183,7 +179,7 @@ class RollbackGuest(Procedure[Premise]):
         node, vmid = place.node, place.vmid
         task = f"rollback-{vmid}-{self.now}"
         argv = (PROGRAMS[place.type], "rollback", str(vmid), self.snapshot, *(("--start", "1") if self.start else ()))
-        looks = "test that /etc/pve is writable, and stop if it is not"
+        probe_note = "test that /etc/pve is writable, and stop if it is not"
         probe = ("/bin/sh", "-c", _PROBE, "pvefleet-probe", str(vmid))
         return Step(
             id=f"rollback/{vmid}",
@@ -196,7 +192,7 @@ class RollbackGuest(Procedure[Premise]):
             ),
             gate_timeout=self.wait,
             act=(
-                Command(node, probe, _PROBE_SECONDS, note=looks, may_refuse=True),
+                Command(node, probe, _PROBE_SECONDS, note=probe_note, may_refuse=True),
                 detached.start(node, task, argv, seconds=TASK_SECONDS),
             ),
             done=(partial(went_back, node=node, vmid=vmid, task=task),),
@@ -218,12 +214,12 @@ def _promises(facts: ClusterFacts, after_rollback: GuestPromise, wanted: str) ->
 
 
 def _sid(guest: Guest | PlacedGuest) -> str:
-    """Return what HA calls a guest."""
+    """Return the guest's HA resource ID."""
     return f"{_SIDS[guest.type]}:{guest.vmid}"
 
 
 def _wanted(facts: ClusterFacts, guest: Guest) -> str | None:
-    """Return what HA wants of a guest; empty where it is not under HA, None where nobody could say."""
+    """Return the guest's requested HA state: empty if it is not an HA resource, and None if that is unknown."""
     try:
         return ha_commands.wanted(facts, sid=_sid(guest))
     except ValueError:
@@ -232,13 +228,13 @@ def _wanted(facts: ClusterFacts, guest: Guest) -> str | None:
 
 @dataclass(frozen=True, slots=True)
 class InTheWay:
-    """Snapshots of a guest's disks that are newer than the one that it is to go back to, where the storage minds.
+    """The newer snapshots that block a rollback.
 
-    ZFS does, and storages on which each snapshot stands on the one before.
+    Newer snapshots block a rollback on ZFS, and on storages that keep snapshots as a volume chain.
 
     Attributes:
-        ours: those that the guest's configuration has, the newest first.
-        strange: others, as ``DATASET@NAME``; those of replication are not among them: Proxmox VE removes these itself.
+        ours: the snapshots that are in the guest's configuration, newest first.
+        strange: the others, as ``DATASET@NAME``. Replication snapshots are excluded, because Proxmox VE removes them.
     """
 
     ours: tuple[str, ...]
@@ -246,57 +242,57 @@ class InTheWay:
 
 
 def snapshot_called(guest: Guest, name: str) -> GuestSnapshot:
-    """Return a guest's snapshot of that name, which an operator has typed."""
-    found = next((one for one in guest.conf.snapshots if one.name == name), None) if guest.conf else None
+    """Return the guest's snapshot *name*, as typed by the operator. Raise UsageError if it is not found."""
+    found = next((snapshot for snapshot in guest.conf.snapshots if snapshot.name == name), None) if guest.conf else None
     if found is None:
-        why = f"guest {guest.vmid} has no snapshot named {name}"
+        message = f"guest {guest.vmid} has no snapshot named {name}"
         if guest.conf is None:
-            why = f"the configuration of guest {guest.vmid} could not be read"
-        raise UsageError(why, hint=f"list the snapshots: {PROGRAM} snapshot.list")
+            message = f"the configuration of guest {guest.vmid} could not be read"
+        raise UsageError(message, hint=f"list the snapshots: {PROGRAM} snapshot.list")
     return found
 
 
 def in_the_way(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> InTheWay:
-    """Return the snapshots that are newer on disks whose storage minds. *facts* hold ZFS and REPLICATION."""
+    """Return the newer snapshots that block a rollback to *snapshot*. *facts* need ZFS and REPLICATION."""
     pool, storages = pools(facts).get(guest.node), view(facts).storages or {}
-    known = {one.name: one.snaptime or 0 for one in guest.conf.snapshots} if guest.conf else {}
-    ours = dict.fromkeys(_chained(guest, snapshot, storages), 0)
-    strange = []
+    snaptimes = {configured.name: configured.snaptime or 0 for configured in guest.conf.snapshots} if guest.conf else {}
+    newer = dict.fromkeys(_chained(guest, snapshot, storages), 0)
+    foreign = []
     for dataset in datasets(snapshot, storages):
-        taken = pool.snapshots.get(dataset, ()) if pool else ()
-        # Nothing is newer than a snapshot that is not there.
-        after = next((one.txg for one in taken if one.name == snapshot.name), inf)
-        for one in taken:
-            if one.txg <= after or one.name.startswith(REPLICATION):
+        on_disk = pool.snapshots.get(dataset, ()) if pool else ()
+        # If the target snapshot is missing on this dataset, no snapshot counts as newer.
+        target_txg = next((disk_snapshot.txg for disk_snapshot in on_disk if disk_snapshot.name == snapshot.name), inf)
+        for disk_snapshot in on_disk:
+            if disk_snapshot.txg <= target_txg or disk_snapshot.name.startswith(REPLICATION):
                 continue
-            if one.name in known:
-                ours[one.name] = max(one.txg, ours.get(one.name, 0))
+            if disk_snapshot.name in snaptimes:
+                newer[disk_snapshot.name] = max(disk_snapshot.txg, newer.get(disk_snapshot.name, 0))
             else:
-                strange.append(f"{dataset}@{one.name}")
-    newest_first = sorted(ours, key=lambda name: (known[name], ours[name]), reverse=True)
-    return InTheWay(tuple(newest_first), tuple(strange))
+                foreign.append(f"{dataset}@{disk_snapshot.name}")
+    newest_first = sorted(newer, key=lambda name: (snaptimes[name], newer[name]), reverse=True)
+    return InTheWay(tuple(newest_first), tuple(foreign))
 
 
 def _unread(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> bool:
-    """Is nothing known of the ZFS disks that would go back? Then nothing would seem to be in the way."""
+    """Check whether the ZFS disks to roll back were not read, in which case blocking snapshots would go unnoticed."""
     storages = view(facts).storages
     return storages is None or (guest.node not in pools(facts) and bool(datasets(snapshot, storages)))
 
 
 def _chained(guest: Guest, snapshot: GuestSnapshot, storages: Mapping[str, Storage]) -> Iterator[str]:
-    """Yield the guest's newer snapshots that stand on this one as volumes of a chain."""
+    """Yield the names of the newer snapshots that depend on *snapshot* in a volume chain."""
     chains = {
         (storage, name)
         for storage, name in volumes_of(snapshot)
         if name.endswith(".qcow2") and storage in storages and is_chain(storages[storage])
     }
-    for one in guest.conf.snapshots if guest.conf and chains else ():
-        if (one.snaptime or 0) > (snapshot.snaptime or 0) and not chains.isdisjoint(volumes_of(one)):
-            yield one.name
+    for other in guest.conf.snapshots if guest.conf and chains else ():
+        if (other.snaptime or 0) > (snapshot.snaptime or 0) and not chains.isdisjoint(volumes_of(other)):
+            yield other.name
 
 
 def rollback_findings(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Finding]:
-    """Yield what is in the way, and what is lost."""
+    """Yield findings for what blocks the rollback and for what it destroys."""
     subject, name = str(guest.vmid), f"{WORDS[guest.type]} {guest.vmid}"
     writable = cluster_health.pmxcfs_writable(facts, node=guest.node)
     if not writable.met:
@@ -309,9 +305,11 @@ def rollback_findings(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot
         message = f"the snapshots on the disks of {name} could not be read on {guest.node}"
         yield ROLLBACK_OBSTACLES_UNKNOWN.finding(subject, message, node=guest.node)
         return
-    without = (*lacking(facts, guest, snapshot), *volume_orphans.lacking(facts, guest, snapshot))
-    if without:
-        message = f"cannot roll back {name}: snapshot {snapshot.name} is missing on {', '.join(without)} ({guest.node})"
+    missing_on = (*lacking(facts, guest, snapshot), *volume_orphans.lacking(facts, guest, snapshot))
+    if missing_on:
+        message = (
+            f"cannot roll back {name}: snapshot {snapshot.name} is missing on {', '.join(missing_on)} ({guest.node})"
+        )
         yield NO_WAY_BACK.finding(subject, message)
     if guest.state is GuestState.RUNNING:
         message = f"{name} is running; the rollback stops it without a shutdown"
@@ -333,7 +331,7 @@ def rollback_findings(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot
 
 
 def went_back(facts: ClusterFacts, *, node: str, vmid: int, task: str) -> Verdict:
-    """Has the task that takes a guest back ended well? One that met a lock or lost quorum may be tried again."""
+    """Check that the rollback task succeeded. A failure due to a lock or to lost quorum may be retried."""
     verdict = tasks.not_failed(facts, node=node, task=task)
     if verdict.met or not verdict.final:
         return verdict
@@ -343,7 +341,7 @@ def went_back(facts: ClusterFacts, *, node: str, vmid: int, task: str) -> Verdic
 
 
 def stands_on(facts: ClusterFacts, *, node: str, vmid: int, name: str) -> Verdict:
-    """Does the guest stand on that snapshot now?"""
+    """Check that the snapshot *name* is the parent of the guest's current state."""
     guest = guest_marks.marked(facts, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
         return unmet(f"the configuration of guest {vmid} could not be read on {node}")

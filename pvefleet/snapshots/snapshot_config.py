@@ -1,4 +1,4 @@
-"""What a guest's configuration was when a snapshot was taken, and what going back would change."""
+"""``snapshot.config``: the guest configuration that a snapshot holds, and what a rollback would change."""
 
 from __future__ import annotations
 
@@ -15,30 +15,32 @@ from pvefleet.snapshots.report import SnapshotConfigReport
 from pvefleet.snapshots.snapshot_guests import only
 
 _OWN = re.compile(r"snaptime|parent|snapstate|vmstate|running(?:machine|cpu|-nets-host-mtu)|lock|digest|unused[0-9]+")
-"""What a snapshot, or the guest as it is, has for itself: a rollback does not bring it back."""
+"""Options that belong only to a snapshot or only to the current state. A rollback does not restore them."""
 
 
 def snapshot_config(facts: ClusterFacts, selector: str, name: str, *, diff: bool) -> SnapshotConfigReport:
-    """Return the report of ``snapshot.config``; with *diff* what going back would change."""
+    """Return the report of ``snapshot.config``. With *diff*, include what a rollback would change."""
     require_read(facts, "guests_owned", "guests.files")
     guest = only(facts, selector)
-    snapshot = next((one for one in guest.conf.snapshots if one.name == name), None) if guest.conf else None
+    snapshot = (
+        next((candidate for candidate in guest.conf.snapshots if candidate.name == name), None) if guest.conf else None
+    )
     if guest.conf is None or snapshot is None:
-        why = "the configuration could not be read" if guest.conf is None else f"there is no snapshot named {name}"
-        raise UsageError(f"guest {guest.vmid}: {why}", hint=f"list the snapshots: {PROGRAM} snapshot.list")
-    then = settings(snapshot.options)
-    changes = tuple(changed(settings(guest.conf.options), then)) if diff else None
-    about = cluster_name(facts), guest.vmid, guest.node, name
-    return SnapshotConfigReport(*about, tuple(then), changes, facts.taken_at)
+        reason = "the configuration could not be read" if guest.conf is None else f"there is no snapshot named {name}"
+        raise UsageError(f"guest {guest.vmid}: {reason}", hint=f"list the snapshots: {PROGRAM} snapshot.list")
+    saved_settings = settings(snapshot.options)
+    changes = tuple(changed(settings(guest.conf.options), saved_settings)) if diff else None
+    header = cluster_name(facts), guest.vmid, guest.node, name
+    return SnapshotConfigReport(*header, tuple(saved_settings), changes, facts.taken_at)
 
 
 def settings(options: Options) -> Sequence[tuple[str, str]]:
-    """Return what a rollback brings back, sorted by key."""
+    """Return the options that a rollback restores, sorted by key."""
     return sorted(pair for pair in options if not _OWN.fullmatch(pair[0]))
 
 
 def changed(now: Sequence[tuple[str, str]], then: Sequence[tuple[str, str]]) -> Iterator[str]:
-    """Yield what differs, key by key: ``-`` as it is now, ``+`` as it was."""
+    """Yield the differences by key: ``-`` marks the current value, and ``+`` the snapshot's value."""
     before, after = set(now), set(then)
     for key, value in sorted({*now, *then}, key=lambda pair: (pair[0], pair in after)):
         if ((key, value) in before) != ((key, value) in after):

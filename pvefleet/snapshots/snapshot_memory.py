@@ -1,4 +1,4 @@
-"""Where the memory of a machine is saved with a snapshot, and whether replication can take it along."""
+"""Determine where a snapshot saves a VM's RAM, and whether replication can copy that volume."""
 
 from __future__ import annotations
 
@@ -18,18 +18,19 @@ from pvefleet.guests.snapshot_disks import view
 
 _MIB = 2**20
 _BESIDE_MIB = 500
-"""What Proxmox VE makes the volume larger by than twice the memory: it changes while it is saved."""
+"""Proxmox VE sizes the volume at twice the RAM plus this amount, because the RAM changes while it is saved."""
 
 
 def has_memory(guest: Guest) -> bool:
-    """Can the guest's memory be saved? That of a machine that runs."""
+    """Check whether the guest's RAM can be saved, that is, whether the guest is a running VM."""
     return guest.type == "qemu" and guest.state is GuestState.RUNNING
 
 
 def storage_of_memory(conf: GuestConf, storages: Mapping[str, Storage]) -> str:
-    """Return the storage on which Proxmox VE saves a machine's memory.
+    """Return the storage on which Proxmox VE saves a VM's RAM.
 
-    The one that is set; else one of its disks', a shared one before others, one of files before others; else ``local``.
+    That is ``vmstatestorage`` if it is set. Otherwise it is a storage of the VM's disks, preferring shared storages and
+    then file-based storages, or else ``local``.
     """
     wanted = conf.get("vmstatestorage")
     if wanted:
@@ -43,7 +44,7 @@ def storage_of_memory(conf: GuestConf, storages: Mapping[str, Storage]) -> str:
 
 
 def saved_memory(facts: ClusterFacts, guests: Iterable[Guest]) -> Memory:
-    """Return where the memory of those of these guests goes that can be saved, and how large a volume that takes."""
+    """Return the storage and the volume size for each of *guests* whose RAM can be saved."""
     storages = view(facts).storages or {}
     return {
         guest.vmid: (storage_of_memory(guest.conf, storages), (2 * (memory_mib(guest.conf) or 0) + _BESIDE_MIB) * _MIB)
@@ -53,30 +54,30 @@ def saved_memory(facts: ClusterFacts, guests: Iterable[Guest]) -> Memory:
 
 
 def spoiling(facts: ClusterFacts, guests: Iterable[Guest], *, accepted: Collection[str]) -> Mapping[int, str]:
-    """Return the machines of :func:`memory_findings` without those accepted as ``CODE:SUBJECT``, each with why."""
+    """Return the VMs of :func:`memory_findings` with the reasons, except those *accepted* as ``CODE:SUBJECT``."""
     found = {}
-    for vmid, why in _not_copied(facts, guests).items():
+    for vmid, reason in _not_copied(facts, guests).items():
         risk = f"{MEMORY_STOPS_REPLICATION}:{vmid}"
         if risk not in accepted:
-            found[vmid] = f"{why} ({risk})"
+            found[vmid] = f"{reason} ({risk})"
     return found
 
 
 def memory_findings(facts: ClusterFacts, guests: Iterable[Guest]) -> Iterator[Finding]:
-    """Yield the replicated machines whose saved memory no job could copy. *facts* hold REPLICATION."""
-    known = view(facts)
-    on_zfs = next((one.id for one in (known.storages or {}).values() if one.type == REPLICABLE), "")
-    for vmid, why in _not_copied(facts, guests).items():
-        message = f"replication of VM {vmid} would fail: {why}"
-        yield MEMORY_STOPS_REPLICATION.finding(str(vmid), message, node=known.node_of(vmid), storage=on_zfs)
+    """Yield a finding for each replicated VM whose saved RAM could not be replicated. *facts* need REPLICATION."""
+    replication = view(facts)
+    on_zfs = next((storage.id for storage in (replication.storages or {}).values() if storage.type == REPLICABLE), "")
+    for vmid, reason in _not_copied(facts, guests).items():
+        message = f"replication of VM {vmid} would fail: {reason}"
+        yield MEMORY_STOPS_REPLICATION.finding(str(vmid), message, node=replication.node_of(vmid), storage=on_zfs)
 
 
 def _not_copied(facts: ClusterFacts, guests: Iterable[Guest]) -> Mapping[int, str]:
     storages = view(facts).storages or {}
-    copied = {job.guest for job in view(facts).jobs if not job.remove_job}
+    replicated = {job.guest for job in view(facts).jobs if not job.remove_job}
     found = {}
     for guest in guests:
-        if guest.vmid in copied and guest.conf is not None and has_memory(guest):
+        if guest.vmid in replicated and guest.conf is not None and has_memory(guest):
             name = storage_of_memory(guest.conf, storages)
             if name in storages and not is_shared(storages[name]) and storages[name].type != REPLICABLE:
                 found[guest.vmid] = f"the VM's RAM would be saved on storage {name}, which does not support replication"

@@ -1,4 +1,4 @@
-"""Names of snapshots: what Proxmox VE takes, what it keeps for itself, and how ours are made."""
+"""Validate snapshot names by Proxmox VE's rules, and generate and recognize pvefleet's automatic names."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ from functools import lru_cache
 from pvefleet.core.errors import UsageError
 
 AUTO = "auto"
-"""What an operator types for a name that is made up."""
+"""The name that an operator types to request a generated name."""
 LONGEST = 40
 _NAME = re.compile(r"[A-Za-z][A-Za-z0-9_-]+")
 _LABEL = re.compile(r"[a-z][a-z0-9]{0,11}")
 _RESERVED = frozenset({"current", "pending", "vzdump"})
-"""The guest as it is, its changes that wait for a restart, and what a backup takes of a container."""
+"""These names denote the current state, pending changes, and the snapshot that a container backup takes."""
 _OURS = re.compile(rf"{AUTO}-(?:({_LABEL.pattern})-)?[0-9]{{8}}-[0-9]{{6}}(?:-[0-9]+)?")
 
 
 def check_name(name: str) -> None:
-    """Refuse a name that Proxmox VE would not take for a snapshot of any guest."""
+    """Raise UsageError unless Proxmox VE accepts *name* as a snapshot name for every type of guest."""
     if not _NAME.fullmatch(name):
         raise UsageError(
             f"{name!r} is not a valid snapshot name",
@@ -34,7 +34,7 @@ def check_name(name: str) -> None:
 
 
 def made_up(now: str, label: str = "") -> str:
-    """Return a name of our own: ``auto-20261125-021304``, with a label ``auto-daily-20261125-021304``.
+    """Generate a name such as ``auto-20261125-021304``, or with a label ``auto-daily-20261125-021304``.
 
     *now* is UTC ISO 8601 text.
     """
@@ -47,19 +47,19 @@ def made_up(now: str, label: str = "") -> str:
 
 
 def unique(name: str, taken: Collection[str]) -> str:
-    """Return *name*, or with a number behind it where somebody has taken one in the same second."""
-    number, free = 1, name
-    while free in taken:
+    """Return *name*, with a numeric suffix if another snapshot got that name in the same second."""
+    number, candidate = 1, name
+    while candidate in taken:
         number += 1
-        free = f"{name}-{number}"
-    return free
+        candidate = f"{name}-{number}"
+    return candidate
 
 
 @lru_cache(maxsize=4096)
 def label_of(name: str) -> str | None:
-    """Return the label of a name that is ours, empty where it has none; None where it is not ours.
+    """Return the label of a generated name: empty if it has no label, and None if the name was not generated.
 
-    Guests whose snapshots are taken together have them by the same names.
+    The result is cached, because guests that are snapshotted together have the same snapshot names.
     """
     match = _OURS.fullmatch(name)
     return (match[1] or "") if match else None

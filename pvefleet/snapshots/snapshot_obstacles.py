@@ -1,4 +1,4 @@
-"""Guests of which Proxmox VE can take no snapshot, or none of a name, by what their configuration and disks say."""
+"""Find the guests whose configuration or disks prevent a snapshot, or a snapshot with a particular name."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ _FORMATS: Mapping[str, frozenset[str]] = {
     "btrfs": frozenset({"qcow2", "raw", "subvol"}),
     **dict.fromkeys(("iscsi", "iscsidirect", "pbs", "esxi"), frozenset[str]()),
 }
-"""What a storage makes snapshots of, where that is not everything; of types that are not here nothing is known."""
+"""The formats that support snapshots, for storage types that restrict them. Other types have no known restriction."""
 _IMPLICIT = {"local": "dir"}
-"""What is there whether storage.cfg names it or not."""
+"""Storages that exist even if storage.cfg does not define them."""
 _NOT_SAVED = re.compile(r"hostpci[0-9]+|virtiofs[0-9]+|amd-sev|intel-tdx")
-"""What keeps a machine's memory from being saved. A mapped device may be one that does not."""
+"""Options that prevent saving a VM's RAM. A mapped PCI device does not necessarily prevent it."""
 
 
 def impossible(facts: ClusterFacts, guests: Iterable[Guest], *, ram: bool) -> Mapping[int, str]:
-    """Return the guests of which no snapshot can be taken, each with why. *facts* hold REPLICATION_CONFIG."""
+    """Return the guests that cannot be snapshotted, each with the reason. *facts* need REPLICATION_CONFIG."""
     storages = view(facts).storages
     found = {}
     for guest in guests:
@@ -40,20 +40,26 @@ def impossible(facts: ClusterFacts, guests: Iterable[Guest], *, ram: bool) -> Ma
 
 
 def taken_on_disk(facts: ClusterFacts, guests: Iterable[Guest], name: str) -> Mapping[int, str]:
-    """Return the guests whose disks have a snapshot *name* that their configuration lacks, each with these disks.
+    """Return the guests that have a snapshot *name* on a disk but not in their configuration, each with a message.
 
-    *facts* hold REPLICATION_CONFIG and ZFS.
+    *facts* need REPLICATION_CONFIG and ZFS.
     """
     storages, found = view(facts).storages or {}, {}
     for guest in guests:
         pool = pools(facts).get(guest.node)
-        if pool is None or guest.conf is None or any(one.name == name for one in guest.conf.snapshots):
+        if pool is None or guest.conf is None or any(snapshot.name == name for snapshot in guest.conf.snapshots):
             continue
-        mine = (one for one in local_disks(guest.conf, storages) if one.replicable and _DISK.fullmatch(one.key))
-        disks = [dataset_of(one.name, storages) for one in mine]
-        taken = [disk for disk in disks if any(one.name == name for one in pool.snapshots.get(disk, ()))]
-        if taken:
-            found[guest.vmid] = f"snapshot {name} exists on {', '.join(taken)}, but not in the guest's configuration"
+        own_disks = (
+            disk for disk in local_disks(guest.conf, storages) if disk.replicable and _DISK.fullmatch(disk.key)
+        )
+        disks = [dataset_of(disk.name, storages) for disk in own_disks]
+        conflicting = [
+            disk for disk in disks if any(snapshot.name == name for snapshot in pool.snapshots.get(disk, ()))
+        ]
+        if conflicting:
+            found[guest.vmid] = (
+                f"snapshot {name} exists on {', '.join(conflicting)}, but not in the guest's configuration"
+            )
     return found
 
 
@@ -68,10 +74,10 @@ def _of_disks(guest: Guest, storages: Mapping[str, Storage]) -> Iterator[str]:
         if name.startswith("/"):
             yield f"{key} is the host path {name}, not a storage volume"
             continue
-        place, _, volume = name.partition(":")
-        kind = storages[place].type if place in storages else _IMPLICIT.get(place)
+        storage, _, volume = name.partition(":")
+        kind = storages[storage].type if storage in storages else _IMPLICIT.get(storage)
         if kind is None:
-            yield f"{key} is on storage {place}, which is not defined"
+            yield f"{key} is on storage {storage}, which is not defined"
         elif kind in _FORMATS and volume.rpartition(".")[2] not in _FORMATS[kind]:
             yield f"{key} ({name}) does not support snapshots with this storage and format"
 

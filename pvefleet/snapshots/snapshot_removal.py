@@ -1,4 +1,4 @@
-"""Which snapshots are to be deleted, and what has to be known before that."""
+"""Select the snapshots to delete, and check them before the deletion."""
 
 from __future__ import annotations
 
@@ -39,90 +39,93 @@ _HALF_DELETED = "delete"
 
 @dataclass(frozen=True, slots=True)
 class Series:
-    """Which snapshots a pruning is about.
+    """Selects the snapshots to prune.
 
     Attributes:
-        label: those of ours with this label; without one, those without any.
-        match: instead, those whose name this pattern matches, whoever made them; empty where it goes by label.
+        label: select generated names with this label. If empty, select generated names without a label.
+        match: select names that match this glob pattern instead, regardless of origin. If empty, *label* is used.
     """
 
     label: str = ""
     match: str = ""
 
     def has(self, snapshot: GuestSnapshot) -> bool:
-        """Is a snapshot of people's one of them? Never one whose description has a line that begins with ``keep``."""
-        mine = fnmatchcase(snapshot.name, self.match) if self.match else label_of(snapshot.name) == self.label
-        lines = snapshot.description.splitlines() if mine else ()
-        return mine and not any(line.strip().lower().startswith("keep") for line in lines)
+        """Check whether a non-internal snapshot is in the series.
+
+        A snapshot is never in the series if a line of its description starts with ``keep``.
+        """
+        matches = fnmatchcase(snapshot.name, self.match) if self.match else label_of(snapshot.name) == self.label
+        lines = snapshot.description.splitlines() if matches else ()
+        return matches and not any(line.strip().lower().startswith("keep") for line in lines)
 
 
 def pruned(
     facts: ClusterFacts, guest: Guest, series: Series, keep: Keep, *, now: float, coming: str = ""
 ) -> tuple[str, ...]:
-    """Return which snapshots of a guest go, the oldest first.
+    """Return the names of the guest's snapshots to prune, oldest first.
 
-    A deletion that has begun is taken up again. The newest one that can be gone back to never goes.
+    An interrupted deletion is resumed. The newest snapshot that can be rolled back to is never pruned.
 
     Args:
-        facts: with REPLICATION, for the zone in which days begin, and ZFS.
+        facts: need REPLICATION, for the cluster's time zone, and ZFS.
         now: seconds since the epoch.
-        coming: name of a snapshot of the series that is taken first, and counts as well; empty where none is.
+        coming: the name of a snapshot of the series that is taken first and counts toward the rules, or empty.
     """
-    every = [one for one, _, _ in tree(guest.conf)] if guest.conf else []
-    whole: list[GuestSnapshot] = []
-    taken: list[DatedSnapshot] = []
-    begun: list[str] = []
+    snapshots = [snapshot for snapshot, _, _ in tree(guest.conf)] if guest.conf else []
+    complete: list[GuestSnapshot] = []
+    dated: list[DatedSnapshot] = []
+    half_deleted: list[str] = []
     newest = 0
-    for one in every:
-        # What is half made, or half deleted, is no snapshot to go back to: it counts for none.
-        if one.snapstate not in (None, _HALF_DELETED) or origin(guest.type, one.name) not in _OF_PEOPLE:
+    for snapshot in snapshots:
+        # An incomplete or partly deleted snapshot cannot be rolled back to, so it counts toward no rule.
+        if snapshot.snapstate not in (None, _HALF_DELETED) or origin(guest.type, snapshot.name) not in _OF_PEOPLE:
             continue
-        mine = series.has(one)
-        if one.snapstate is None:
-            whole.append(one)
-            # Of one without a time nobody knows how old it is: no rule is for it.
-            if mine and one.snaptime is not None:
-                taken.append(DatedSnapshot(one.name, one.snaptime))
+        in_series = series.has(snapshot)
+        if snapshot.snapstate is None:
+            complete.append(snapshot)
+            # No rule applies to a snapshot without a time, because its age is unknown.
+            if in_series and snapshot.snaptime is not None:
+                dated.append(DatedSnapshot(snapshot.name, snapshot.snaptime))
             else:
-                newest = max(newest, one.snaptime or 0)
-        elif mine and (keep.older_than is None or (one.snaptime or 0) < now - keep.older_than):
-            begun.append(one.name)
-    is_next = bool(coming) and all(one.name != coming for one in every)
+                newest = max(newest, snapshot.snaptime or 0)
+        elif in_series and (keep.older_than is None or (snapshot.snaptime or 0) < now - keep.older_than):
+            half_deleted.append(snapshot.name)
+    is_next = bool(coming) and all(snapshot.name != coming for snapshot in snapshots)
     if is_next:
-        taken.append(DatedSnapshot(coming, int(now)))
-    going = to_delete(taken, keep, now=now, zone=zone(facts), newest=newest)
-    spared = "" if is_next or not going else _last_usable(facts, guest, whole)
-    return (*begun, *(name for name in going if name != spared))
+        dated.append(DatedSnapshot(coming, int(now)))
+    expired = to_delete(dated, keep, now=now, zone=zone(facts), newest=newest)
+    spared = "" if is_next or not expired else _last_usable(facts, guest, complete)
+    return (*half_deleted, *(name for name in expired if name != spared))
 
 
 def _last_usable(facts: ClusterFacts, guest: Guest, whole: Sequence[GuestSnapshot]) -> str:
-    """Return the newest snapshot that all disks have. After a failover to an older copy they lack the last ones."""
-    newest_first = sorted(whole, key=lambda one: one.snaptime or 0, reverse=True)
-    return next((one.name for one in newest_first if not lacking(facts, guest, one)), "")
+    """Return the newest snapshot that all disks have. After a failover to an older replica, the latest are missing."""
+    newest_first = sorted(whole, key=lambda snapshot: snapshot.snaptime or 0, reverse=True)
+    return next((snapshot.name for snapshot in newest_first if not lacking(facts, guest, snapshot)), "")
 
 
 def zone(facts: ClusterFacts) -> tzinfo:
-    """Return the zone of the cluster: that of the first node that says it."""
-    seen = (node.replication.zone.value for node in facts.responding_nodes if node.replication)
-    return next((one.zone for one in seen if one is not None), UTC)
+    """Return the cluster's time zone: that of the first node that reports one, or else UTC."""
+    settings = (node.replication.zone.value for node in facts.responding_nodes if node.replication)
+    return next((setting.zone for setting in settings if setting is not None), UTC)
 
 
 def forced(facts: ClusterFacts, guest: Guest, names: Iterable[str]) -> Mapping[str, tuple[Kind, str]]:
-    """Return those of a guest's snapshots whose deletion takes force, with the kind of finding and why."""
-    # Findings and premise both ask.
-    known, key = _known(facts), (guest.vmid, tuple(names))
-    if key not in known:
-        every = {one.name: one for one in guest.conf.snapshots} if guest.conf else {}
-        meant = [every[name] for name in key[1] if name in every]
-        whole = on_all_disks(facts, guest, meant)
-        found = ((one.name, _forced(facts, guest, one, whole)) for one in meant)
-        known[key] = {name: why for name, why in found if why}
-    return known[key]
+    """Return those of the snapshots *names* that need a forced deletion, each with the finding kind and the reason."""
+    # Cached, because both the findings and the premise need this.
+    cache, key = _known(facts), (guest.vmid, tuple(names))
+    if key not in cache:
+        by_name = {snapshot.name: snapshot for snapshot in guest.conf.snapshots} if guest.conf else {}
+        selected = [by_name[name] for name in key[1] if name in by_name]
+        complete = on_all_disks(facts, guest, selected)
+        found = ((snapshot.name, _forced(facts, guest, snapshot, complete)) for snapshot in selected)
+        cache[key] = {name: reason for name, reason in found if reason}
+    return cache[key]
 
 
 @cached_per_facts
 def _known(_facts: ClusterFacts) -> dict[tuple[int, tuple[str, ...]], Mapping[str, tuple[Kind, str]]]:
-    """Return what takes force, by guest and names that were asked for: nothing yet."""
+    """Return the cache of :func:`forced` for these facts, keyed by VMID and names. It is initially empty."""
     return {}
 
 
@@ -133,27 +136,27 @@ def _forced(
     if snapshot.snapstate == "prepare":
         return SNAPSHOT_NEEDS_FORCE, f"snapshot {name} of guest {guest.vmid} is incomplete"
     on_zfs = () if name in whole else lacking(facts, guest, snapshot)
-    without = (*on_zfs, *volume_orphans.lacking(facts, guest, snapshot))
-    if not without:
+    missing_on = (*on_zfs, *volume_orphans.lacking(facts, guest, snapshot))
+    if not missing_on:
         return None
     return (
         DISKS_LACK_SNAPSHOT,
-        f"snapshot {name} of guest {guest.vmid} is missing on {', '.join(without)} ({guest.node})",
+        f"snapshot {name} of guest {guest.vmid} is missing on {', '.join(missing_on)} ({guest.node})",
     )
 
 
 def removal_findings(facts: ClusterFacts, going: Sequence[tuple[Guest, Sequence[str]]]) -> Iterator[Finding]:
-    """Yield what has to be known before these snapshots are deleted."""
-    still = [str(guest.vmid) for guest, names in going if names and may_pause(facts, guest)]
-    if still:
-        message = f"these VMs may pause while their qcow2 snapshots are deleted: {', '.join(still)}"
-        yield MACHINES_STAND_STILL.finding(facts.cluster or "cluster", message, guests=",".join(still))
+    """Yield findings for the risks and prerequisites of deleting these snapshots."""
+    pausing = [str(guest.vmid) for guest, names in going if names and may_pause(facts, guest)]
+    if pausing:
+        message = f"these VMs may pause while their qcow2 snapshots are deleted: {', '.join(pausing)}"
+        yield MACHINES_STAND_STILL.finding(facts.cluster or "cluster", message, guests=",".join(pausing))
     for guest, names in going:
-        if gone := guests_without_disks(facts).get(guest.vmid):
-            message = f"disks of guest {guest.vmid} are missing on {guest.node}: {', '.join(gone.missing)}"
+        if lost := guests_without_disks(facts).get(guest.vmid):
+            message = f"disks of guest {guest.vmid} are missing on {guest.node}: {', '.join(lost.missing)}"
             yield GUEST_WITHOUT_DISKS.finding(str(guest.vmid), message)
-        for name, (kind, why) in forced(facts, guest, names).items():
-            yield kind.finding(f"{guest.vmid}/{name}", why)
+        for name, (kind, reason) in forced(facts, guest, names).items():
+            yield kind.finding(f"{guest.vmid}/{name}", reason)
         for place in runs_first(facts, guest) if names else ():
             stuck = stuck_job(facts, place)
             if stuck:
@@ -166,13 +169,13 @@ def removal_findings(facts: ClusterFacts, going: Sequence[tuple[Guest, Sequence[
 
 
 def stuck_job(facts: ClusterFacts, place: JobPlace) -> Finding | None:
-    """Return why a replication job would not run, or None."""
-    job = next(one for one in view(facts).jobs if one.id == place.job)
+    """Return the finding that explains why a replication job cannot run, or None."""
+    job = next(job for job in view(facts).jobs if job.id == place.job)
     return next(would_not_run(view(facts), job, place.owner), None)
 
 
 def may_pause(facts: ClusterFacts, guest: Guest) -> bool:
-    """Does the machine run on disks that keep their snapshots inside their own file? It waits while one is deleted."""
+    """Check whether *guest* is a running VM with internal qcow2 snapshots. Such a VM pauses while one is deleted."""
     storages = view(facts).storages or {}
     if guest.conf is None or not has_memory(guest):
         return False

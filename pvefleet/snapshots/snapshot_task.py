@@ -1,6 +1,6 @@
-"""The tasks that take and delete a snapshot, and tidy up behind a native command that has failed.
+"""The queued tasks that take and delete a snapshot, and that clean up after the native command has failed.
 
-They do so on the node, whether or not anybody still follows them. The failure stays what it was.
+The cleanup runs on the node, even if pvefleet no longer follows the task. The task still reports the original failure.
 """
 
 from __future__ import annotations
@@ -14,17 +14,17 @@ from pvefleet.guests.guest_lanes import PROGRAMS, PlacedGuest
 from pvefleet.guests.guest_locks import FOLDERS, UNLOCK
 
 _SECONDS = 600
-"""For so long /etc/pve is waited for. Where quorum stays away longer, the guest is reported with its lock."""
+"""The timeout for /etc/pve to become writable. If quorum is lost for longer, the guest is reported with its lock."""
 
 _TRIES = 5
 _BEGINS = 180
-"""Seconds for the scheduler's next pass, one a minute, and for jobs that run before. A run itself is not waited for."""
+"""The timeout for a replication run to start, not to end. It covers the scheduler's one-minute cycle and other jobs."""
 
-# Proxmox VE ends with a write to the guest's configuration. Where quorum was lost meanwhile it fails at that, and
-# leaves its lock and a snapshot that is on all disks and never becomes whole. Here alone it is known whose they are:
-# nobody gets at a guest that is locked, nor at a name that is taken. So they go as soon as /etc/pve takes writes again,
-# whether or not anybody still follows the task; its failure stays what it was, and whoever follows it tries again.
-# Deleting it can fail as well, and leaves a lock in turn: that is taken off whatever comes of it.
+# Proxmox VE finishes a snapshot by writing the guest's configuration. If quorum was lost meanwhile, that write fails
+# and leaves the lock and a snapshot that is on all disks but never becomes complete. Only this task knows that both are
+# its own: nothing else can use a locked guest or a name that is taken. It therefore removes them as soon as /etc/pve is
+# writable again, even if pvefleet no longer follows the task. The task keeps its failure, and a run that follows it
+# retries. The deletion can fail too and leave a lock of its own, which is removed regardless of the result.
 _MEND_TAKING = f"""\
 folder=$1 program=$2 id=$4 own=$5
 why=$(tail -n 1 "/proc/$$/fd/1")
@@ -48,12 +48,13 @@ exit "$said"
 """
 
 
-# A deletion that fails leaves its lock: no backup, no start, until somebody takes it off. What is half deleted needs
-# none. A lock that was there before is another's.
+# A failed deletion leaves its lock, which blocks backups and starts until it is removed. A partly deleted snapshot
+# needs no lock. A lock that existed before belongs to another task and is kept.
 #
-# Where a replication job lacks its own snapshot, Proxmox VE deletes none before that has run. A plan has it run first
-# where it sees that; here is the rest: disks that were not read, a job that was made or a rollback that was done since.
-# A job's log is begun anew by each run. While that goes on the guest is locked, and whoever follows tries again later.
+# If a replication job lacks its own snapshot, Proxmox VE deletes no snapshot until the job has run. The plan runs the
+# job first if it detects this. The script covers the other cases: disks that were not read, or a job that was created
+# or a rollback that was done after planning. Each replication run rewrites the job's log. During that run the guest is
+# locked, and the run that follows this task retries later.
 _MEND_DELETION = f"""\
 folder=$1 jobs=$2 program=$3 id=$5 own=$6
 shift 2
@@ -82,25 +83,24 @@ exit "$said"
 
 
 def take(place: PlacedGuest, name: str, options: Sequence[str], *, most: int) -> Command:
-    """Return the command that starts the task which takes a snapshot.
+    """Return the command that queues the task which takes a snapshot.
 
-    *options* are those of ``qm snapshot`` and ``pct snapshot``. At *most* so many tasks run on the guest's node at a
-    time.
+    *options* are passed to ``qm snapshot`` or ``pct snapshot``. *most* limits the concurrent tasks on the guest's node.
     """
     native = (PROGRAMS[place.type], "snapshot", str(place.vmid), name, *options)
     return _queue(place, native, _MEND_TAKING, (FOLDERS[place.type],), shlex.join(native), most)
 
 
 def drop(place: PlacedGuest, name: str, *, force: bool, jobs: Sequence[str] = (), most: int) -> Command:
-    """Return the command that starts the task which deletes a snapshot, by *force* without Proxmox VE's checks.
+    """Return the command that queues the task which deletes a snapshot. *force* bypasses Proxmox VE's checks.
 
-    *jobs* are the ids of the guest's replication jobs that it may run, should Proxmox VE ask for that.
+    *jobs* are the IDs of the guest's replication jobs that the task may run if Proxmox VE requires that.
     """
     native = (PROGRAMS[place.type], "delsnapshot", str(place.vmid), name, *(("--force", "1") if force else ()))
-    # No name of a snapshot needs quotes, and there may be thousands.
+    # A plain join is enough: snapshot names need no quoting, and there may be thousands of them.
     return _queue(place, native, _MEND_DELETION, (FOLDERS[place.type], " ".join(jobs)), " ".join(native), most)
 
 
 def _queue(place: PlacedGuest, native: Sequence[str], text: str, words: Sequence[str], note: str, most: int) -> Command:
-    mend = ("/bin/sh", "-c", text, "pvefleet-snapshot", *words, *native)
-    return place.queue(native, most=most, mend=mend, note=note)
+    cleanup = ("/bin/sh", "-c", text, "pvefleet-snapshot", *words, *native)
+    return place.queue(native, most=most, mend=cleanup, note=note)

@@ -1,4 +1,4 @@
-"""``snapshot.unlock``: the lock that a task has left on a guest taken off, proven that none works under it."""
+"""``snapshot.unlock``: remove a stale lock from a guest, after verifying that no running task holds it."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from pvefleet.guests.guest_marks import WORDS
 from pvefleet.snapshots import snapshot_guests
 
 _UNFINISHED = {"create": "creation", "import": "import", "destroyed": "removal"}
-"""Locks of guests that are not whole yet, or any more, with what was broken off."""
+"""Locks of guests that are not yet or no longer complete, each with the name of the interrupted operation."""
 LEFT = frozenset(
     {
         *("backup", "clone", "disk", "fstrim", "migrate", "mounted"),
@@ -37,19 +37,19 @@ LEFT = frozenset(
         *_UNFINISHED,
     }
 )
-"""Locks that tasks hold while they work, and leave when they are killed."""
+"""Locks that tasks hold while they run, and leave behind if they are killed."""
 _FROM_ELSEWHERE = frozenset({"clone", "migrate"})
-"""Locks whose task may run on another node than the guest's."""
+"""Locks whose task may run on a node other than the guest's."""
 _WITHIN = 15.0
 
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on.
+    """The guest and its lock.
 
     Attributes:
-        lock: empty without one.
-        half: snapshots that are not whole.
+        lock: the lock; empty if the guest is not locked.
+        half: the names of incomplete snapshots.
     """
 
     place: PlacedGuest
@@ -59,11 +59,11 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class UnlockGuest(Procedure[Premise]):
-    """Take off the lock that a task has left.
+    """Remove the lock that a task left behind.
 
     Attributes:
-        guest: the selector; it means one.
-        accepted: the risks that were taken, as ``CODE:SUBJECT``.
+        guest: a selector that matches exactly one guest.
+        accepted: the accepted risks, as ``CODE:SUBJECT``.
     """
 
     name: ClassVar[str] = "snapshot.unlock"
@@ -76,30 +76,26 @@ class UnlockGuest(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"unlock guest {self.guest}"
 
     @property
     def nothing_to_do_reason(self) -> str:
-        """Why nothing has to be done, where there is no step."""
         return f"guest {self.guest} is not locked"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what speaks against it."""
-        one = snapshot_guests.only(facts, self.guest)
-        yield from unlock_findings(facts, node=one.node, vmid=one.vmid)
+        guest = snapshot_guests.only(facts, self.guest)
+        yield from unlock_findings(facts, node=guest.node, vmid=guest.vmid)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return the guest and its lock."""
-        one = snapshot_guests.only(facts, self.guest)
-        seen = guest_marks.marked(facts, node=one.node, vmid=one.vmid)
-        if seen is None or seen.conf is None:
-            raise Refused(f"the configuration of guest {one.vmid} could not be read on {one.node}")
-        half = tuple(snapshot.name for snapshot in seen.conf.snapshots if snapshot.snapstate)
-        return Premise(PlacedGuest(one.vmid, one.type, one.node), seen.conf.get("lock") or "", half)
+        guest = snapshot_guests.only(facts, self.guest)
+        current = guest_marks.marked(facts, node=guest.node, vmid=guest.vmid)
+        if current is None or current.conf is None:
+            raise Refused(f"the configuration of guest {guest.vmid} could not be read on {guest.node}")
+        incomplete = tuple(snapshot.name for snapshot in current.conf.snapshots if snapshot.snapstate)
+        return Premise(PlacedGuest(guest.vmid, guest.type, guest.node), current.conf.get("lock") or "", incomplete)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield one step; none where there is no lock."""
+        """Yield one lane with one step, or no lane if the guest is not locked."""
         place = premise.place
         if not premise.lock:
             return
@@ -123,7 +119,7 @@ class UnlockGuest(Procedure[Premise]):
 
 
 def unlock_findings(facts: ClusterFacts, *, node: str, vmid: int) -> Iterator[Finding]:
-    """Yield what speaks against taking the guest's lock off."""
+    """Yield findings for what blocks removing the guest's lock or makes it risky."""
     guest = guest_marks.marked(facts, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
         message = f"the configuration of guest {vmid} could not be read on {node}"
@@ -138,9 +134,10 @@ def unlock_findings(facts: ClusterFacts, *, node: str, vmid: int) -> Iterator[Fi
         yield LOCK_NOT_LEFT_BY_TASK.finding(str(vmid), message, node=node)
         return
     unread = [
-        one.name
-        for one in facts.nodes
-        if (one.name == node or lock in _FROM_ELSEWHERE) and not (one.marks and one.marks.tasks.value is not None)
+        node_facts.name
+        for node_facts in facts.nodes
+        if (node_facts.name == node or lock in _FROM_ELSEWHERE)
+        and not (node_facts.marks and node_facts.marks.tasks.value is not None)
     ]
     if unread:
         message = f"{name} is locked ({lock}), and the task list of {', '.join(unread)} could not be read"

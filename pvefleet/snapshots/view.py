@@ -1,4 +1,4 @@
-"""The trees of ``snapshot.list``, and the configuration that a snapshot holds."""
+"""Print snapshot trees, a snapshot's configuration, and orphaned snapshots."""
 
 from __future__ import annotations
 
@@ -50,10 +50,10 @@ _INDENT = "  "
 
 
 def print_snapshot_list(report: SnapshotListReport, console: Console) -> None:
-    """Print every guest that has snapshots with its tree, then what is wrong.
+    """Print the tree of every guest that has snapshots, then the findings.
 
-    A snapshot stands below the one it was taken on. The tree branches only where one has several that stand on it, so
-    that a long chain stays a column; ``current`` is where the guest stands now.
+    A snapshot is printed below its parent. The tree is indented only where a snapshot has several children, so a long
+    chain stays in one column. ``current`` marks the guest's current state.
     """
     guests = [guest for guest in report.guests if guest.snapshots]
     if guests:
@@ -66,7 +66,7 @@ def print_snapshot_list(report: SnapshotListReport, console: Console) -> None:
 
 
 def print_snapshot_config(report: SnapshotConfigReport, console: Console) -> None:
-    """Print the options as the native command does, or what going back would change."""
+    """Print the options as the native command does, or the changes that a rollback would make."""
     console.print(Text(f"guest {report.vmid} on {report.node}, snapshot {report.snapshot}", "title"))
     if report.diff is None:
         for key, value in report.options:
@@ -79,19 +79,21 @@ def print_snapshot_config(report: SnapshotConfigReport, console: Console) -> Non
 
 
 def print_orphans(report: OrphansReport, console: Console) -> None:
-    """Print each with what it lacks and what removes it."""
+    """Print each orphan with what is missing and the command that removes it."""
     if report.orphans:
         rows = [
             (
-                str(one.vmid),
-                one.node,
-                # Memory is a volume of its own, and no snapshot of one.
-                one.dataset if f"-state-{one.snapshot}" in one.dataset else f"{one.dataset}@{one.snapshot}",
-                "" if one.bytes is None else size(one.bytes),
-                _LACKS[one.kind],
-                one.command,
+                str(orphan.vmid),
+                orphan.node,
+                # Saved RAM is a separate volume, not a snapshot of a volume.
+                orphan.dataset
+                if f"-state-{orphan.snapshot}" in orphan.dataset
+                else f"{orphan.dataset}@{orphan.snapshot}",
+                "" if orphan.bytes is None else size(orphan.bytes),
+                _LACKS[orphan.kind],
+                orphan.command,
             )
-            for one in report.orphans
+            for orphan in report.orphans
         ]
         print_rows(_ORPHAN_COLUMNS, rows, console)
         console.print()
@@ -113,18 +115,24 @@ def _rows(guest: GuestSnapshots) -> Iterator[tuple[Cell, ...]]:
     name = "?" if guest.name is None else guest.name
     head = " ".join(filter(None, ("CT" if guest.type == "lxc" else "VM", str(guest.vmid), name, "on", guest.node)))
     yield (head, "title"), "", "", (f"lock {guest.lock}", "warn") if guest.lock else "", ""
-    for lead, one in outline(guest):
-        if one is None:
-            yield (f"{_INDENT}{lead}{_CURRENT}", "hint"), "", "", "", ("you are here", "unseen")
+    for prefix, snapshot in outline(guest):
+        if snapshot is None:
+            yield (f"{_INDENT}{prefix}{_CURRENT}", "hint"), "", "", "", ("you are here", "unseen")
         else:
-            taken = "" if one.bytes is None else size(one.bytes)
-            yield f"{_INDENT}{lead}{one.name}", _age(one), taken, _notes(one), _first_line(one.description)
+            used_space = "" if snapshot.bytes is None else size(snapshot.bytes)
+            yield (
+                f"{_INDENT}{prefix}{snapshot.name}",
+                _age(snapshot),
+                used_space,
+                _notes(snapshot),
+                _first_line(snapshot.description),
+            )
 
 
 def outline(guest: GuestSnapshots) -> Iterator[tuple[str, ListedSnapshot | None]]:
-    """Yield the lines of a guest's tree: the lead before the name, and the snapshot, or None for ``current``.
+    """Yield the lines of a guest's tree as pairs of a prefix and a snapshot, or None for ``current``.
 
-    ``|-`` and `` `- `` mark what branches off; a line without one of these stands on the line above it.
+    ``|-`` and `` `- `` mark a branch. A line without such a mark is the child of the line above it.
     """
     children: dict[str | None, list[ListedSnapshot | None]] = {}
     for snapshot in guest.snapshots or ():
@@ -134,20 +142,20 @@ def outline(guest: GuestSnapshots) -> Iterator[tuple[str, ListedSnapshot | None]
 
     def push(name: str | None, rest: str) -> None:
         below = children.get(name, [])
-        for at in range(len(below) - 1, -1, -1):
+        for index in range(len(below) - 1, -1, -1):
             if len(below) == 1:
-                todo.append((rest, rest, below[at]))
-            elif at == len(below) - 1:
-                todo.append((f"{rest}`- ", f"{rest}   ", below[at]))
+                todo.append((rest, rest, below[index]))
+            elif index == len(below) - 1:
+                todo.append((f"{rest}`- ", f"{rest}   ", below[index]))
             else:
-                todo.append((f"{rest}|- ", f"{rest}|  ", below[at]))
+                todo.append((f"{rest}|- ", f"{rest}|  ", below[index]))
 
     push(None, "")
     while todo:
-        lead, rest, one = todo.pop()
-        yield lead, one
-        if one is not None:
-            push(one.name, rest)
+        prefix, rest, entry = todo.pop()
+        yield prefix, entry
+        if entry is not None:
+            push(entry.name, rest)
 
 
 def _age(one: ListedSnapshot) -> Cell:
@@ -161,8 +169,8 @@ def _notes(one: ListedSnapshot) -> Cell:
     if one.origin is not SnapshotOrigin.MANUAL:
         notes.append(one.origin.value)
     if one.snapstate:
-        word = (_WORK if one.at_work else _HALF).get(one.state, f"incomplete ({one.snapstate})")
-        return (", ".join([*notes, word]), "warn" if one.at_work else "bad")
+        label = (_WORK if one.at_work else _HALF).get(one.state, f"incomplete ({one.snapstate})")
+        return (", ".join([*notes, label]), "warn" if one.at_work else "bad")
     return ", ".join(notes)
 
 

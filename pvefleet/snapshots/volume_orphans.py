@@ -1,4 +1,4 @@
-"""Snapshots that a disk or a configuration has alone, on storages other than ZFS; and which of them were not read."""
+"""Find orphaned snapshots on storages other than ZFS, and the storages whose snapshots could not be read."""
 
 from __future__ import annotations
 
@@ -19,72 +19,73 @@ from pvefleet.guests.volume_snapshots import DiskSnapshot, disk_of, disks, memor
 from pvefleet.snapshots.report import Orphan, OrphanKind
 
 _NEVER = frozenset({REPLICABLE, "iscsi", "iscsidirect", "pbs", "esxi"})
-"""Types whose snapshots are told elsewhere, or that have none."""
+"""Storage types whose snapshots are checked elsewhere, or that have no snapshots."""
 
 
 def of_guests(facts: ClusterFacts, guests: Iterable[Guest]) -> Iterator[Orphan]:
-    """Yield where these guests' disks and their configurations differ, each as its own node sees them."""
+    """Yield the differences between the disks and the configuration of each guest, as its own node reports them."""
     for guest in guests:
         if guest.conf is not None:
-            for held in _held(facts, guest.node):
-                yield from _on_disk(facts, guest, guest.conf, held)
+            for listing in _held(facts, guest.node):
+                yield from _on_disk(facts, guest, guest.conf, listing)
             for snapshot in guest.conf.snapshots:
                 yield from _in_configuration(facts, guest, snapshot)
 
 
 def lacking(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> tuple[str, ...]:
-    """Return the disks of a guest that are there and lack a snapshot which its configuration has.
+    """Return the guest's existing disks that lack *snapshot*, although it is in the configuration.
 
-    Only where VOLUMES was read: without, nothing is known to be missing.
+    If the VOLUMES section was not read, nothing is known to be missing and the result is empty.
     """
-    there = _disks(facts).get(guest.node)
-    if not there:
+    existing = _disks(facts).get(guest.node)
+    if not existing:
         return ()
     found = ((f"{storage}:{disk_of(volume)}") for storage, volume in volumes_of(snapshot))
-    return tuple(disk for disk in found if disk in there and snapshot.name not in there[disk])
+    return tuple(disk for disk in found if disk in existing and snapshot.name not in existing[disk])
 
 
 def of_nobody(facts: ClusterFacts, guests: Iterable[Guest], on: Sequence[str]) -> Iterator[Orphan]:
-    """Yield the snapshots of guests that do not exist. *facts* hold VOLUMES and REPLICATION."""
-    everybody, told = {guest.vmid for guest in guests}, set[str]()
+    """Yield the snapshots of guests that do not exist. *facts* need VOLUMES and REPLICATION."""
+    all_vmids, shared_reported = {guest.vmid for guest in guests}, set[str]()
     for node in facts.responding_nodes:
-        for held in _held(facts, node.name) if not on or node.name in on else ():
-            storage = (view(facts).storages or {}).get(held.storage)
-            # Every node has the same to say of a shared one.
-            if held.storage in told:
+        for listing in _held(facts, node.name) if not on or node.name in on else ():
+            storage = (view(facts).storages or {}).get(listing.storage)
+            # All nodes report the same contents for a shared storage.
+            if listing.storage in shared_reported:
                 continue
             if storage is not None and is_shared(storage):
-                told.add(held.storage)
-            for disk, snapshots in disks(held).items():
-                if owner_of(disk) not in everybody:
-                    for one in snapshots:
-                        yield _orphan(facts, OrphanKind.NO_GUEST, (node.name, owner_of(disk)), held, disk, one)
-            for vmid, name, volume in memory(held):
-                if vmid not in everybody:
-                    yield _memory(OrphanKind.NO_GUEST, (node.name, vmid), held, name, volume)
+                shared_reported.add(listing.storage)
+            for disk, snapshots in disks(listing).items():
+                if owner_of(disk) not in all_vmids:
+                    for snapshot in snapshots:
+                        yield _orphan(facts, OrphanKind.NO_GUEST, (node.name, owner_of(disk)), listing, disk, snapshot)
+            for vmid, name, volume in memory(listing):
+                if vmid not in all_vmids:
+                    yield _memory(OrphanKind.NO_GUEST, (node.name, vmid), listing, name, volume)
 
 
 def unread(facts: ClusterFacts, guests: Iterable[Guest], on: Sequence[str], *, everywhere: bool) -> Iterator[Finding]:
-    """Yield the storages whose snapshots are not known, where these guests have disks, or anywhere.
+    """Yield a finding for each unread storage on which *guests* have disks, or with *everywhere* for any storage.
 
-    A node that was not read at all is told of elsewhere.
+    A node that was not read at all is reported elsewhere.
     """
     storages = view(facts).storages or {}
-    whole = {
-        node.name: {held.storage for held in _held(facts, node.name) if held.whole} for node in facts.responding_nodes
+    fully_read = {
+        node.name: {listing.storage for listing in _held(facts, node.name) if listing.whole}
+        for node in facts.responding_nodes
     }
     used = {
         (guest.node, storage)
         for guest in guests
-        for storage in (_storages(guest) if guest.node in whole else ())
+        for storage in (_storages(guest) if guest.node in fully_read else ())
         if storage not in storages or storages[storage].type not in _NEVER
     }
     if everywhere:
         names = (node.name for node in facts.responding_nodes if not on or node.name in on)
-        used |= {(name, held.storage) for name in names for held in _held(facts, name)}
+        used |= {(name, listing.storage) for name in names for listing in _held(facts, name)}
     missing: dict[str, list[str]] = {}
     for node, storage in sorted(used):
-        if storage not in whole[node]:
+        if storage not in fully_read[node]:
             missing.setdefault(storage, []).append(node)
     for storage, nodes in missing.items():
         message = f"the snapshots on storage {storage} could not be read on {', '.join(nodes)}"
@@ -99,43 +100,43 @@ def _storages(guest: Guest) -> Iterator[str]:
 
 
 def _held(facts: ClusterFacts, node: str) -> tuple[StorageVolumes, ...]:
-    seen = next((one.volumes for one in facts.responding_nodes if one.name == node), None)
-    return (seen.value if seen else None) or ()
+    volumes = next((node_facts.volumes for node_facts in facts.responding_nodes if node_facts.name == node), None)
+    return (volumes.value if volumes else None) or ()
 
 
 @cached_per_facts
 def _disks(facts: ClusterFacts) -> Mapping[str, Mapping[str, frozenset[str]]]:
-    """Return the disks that are there, as ``STORAGE:DISK``, with the names of their snapshots, by node."""
+    """Return each node's existing disks, as ``STORAGE:DISK``, with the names of their snapshots."""
     found: dict[str, dict[str, frozenset[str]]] = {}
     for node in facts.responding_nodes:
-        mine = found.setdefault(node.name, {})
-        for held in _held(facts, node.name):
-            there = {disk_of(name) for name in held.names} if held.whole else set()
-            for disk, snapshots in disks(held).items():
-                if disk in there:
-                    mine[f"{held.storage}:{disk}"] = frozenset(one.name for one in snapshots)
+        node_disks = found.setdefault(node.name, {})
+        for listing in _held(facts, node.name):
+            existing = {disk_of(name) for name in listing.names} if listing.whole else set()
+            for disk, snapshots in disks(listing).items():
+                if disk in existing:
+                    node_disks[f"{listing.storage}:{disk}"] = frozenset(snapshot.name for snapshot in snapshots)
     return found
 
 
 def _on_disk(facts: ClusterFacts, guest: Guest, conf: GuestConf, held: StorageVolumes) -> Iterator[Orphan]:
-    known = {one.name for one in conf.snapshots} | OWN
+    known = {snapshot.name for snapshot in conf.snapshots} | OWN
     for disk, snapshots in disks(held).items():
         if owner_of(disk) == guest.vmid:
-            for one in snapshots:
-                if one.name not in known:
-                    yield _orphan(facts, OrphanKind.NO_ENTRY, (guest.node, guest.vmid), held, disk, one)
-    # A snapshot that is being taken has its memory before its entry says so.
-    mine = {_place(volume) for volume in memory_of(conf)}
+            for snapshot in snapshots:
+                if snapshot.name not in known:
+                    yield _orphan(facts, OrphanKind.NO_ENTRY, (guest.node, guest.vmid), held, disk, snapshot)
+    # While a snapshot is being taken, its RAM volume exists before the configuration refers to it.
+    referenced = {_place(volume) for volume in memory_of(conf)}
     for vmid, name, volume in memory(held) if not guest.at_work else ():
-        if vmid == guest.vmid and _place(f"{held.storage}:{volume}") not in mine:
+        if vmid == guest.vmid and _place(f"{held.storage}:{volume}") not in referenced:
             yield _memory(OrphanKind.NO_ENTRY, (guest.node, vmid), held, name, volume)
 
 
 def _in_configuration(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Orphan]:
-    for place in lacking(facts, guest, snapshot):
+    for disk in lacking(facts, guest, snapshot):
         force = f"{PROGRAMS[guest.type]} delsnapshot {guest.vmid} {snapshot.name} --force 1"
-        command = "" if is_chain((view(facts).storages or {}).get(place.partition(":")[0])) else force
-        yield Orphan(OrphanKind.NO_DISK, guest.node, guest.vmid, place, snapshot.name, None, command)
+        command = "" if is_chain((view(facts).storages or {}).get(disk.partition(":")[0])) else force
+        yield Orphan(OrphanKind.NO_DISK, guest.node, guest.vmid, disk, snapshot.name, None, command)
 
 
 def _orphan(
@@ -150,23 +151,23 @@ def _place(volume: str) -> tuple[str, str]:
 
 
 def _memory(kind: OrphanKind, place: tuple[str, int], held: StorageVolumes, name: str, volume: str) -> Orphan:
-    whole = f"{held.storage}:{volume}"
-    return Orphan(kind, *place, whole, name, None, f"pvesm free {whole}")
+    volume_id = f"{held.storage}:{volume}"
+    return Orphan(kind, *place, volume_id, name, None, f"pvesm free {volume_id}")
 
 
 def _removal(facts: ClusterFacts, held: StorageVolumes, one: DiskSnapshot) -> str:
-    """Return what removes a snapshot; nothing where it is a link of a chain, which newer ones may stand on."""
+    """Return the command that removes a snapshot, or "" in a volume chain, where newer volumes may depend on it."""
     storage = (view(facts).storages or {}).get(held.storage)
     if storage is None or is_chain(storage):
         return ""
-    folder = f"{storage.get('path') or f'/mnt/pve/{held.storage}'}/images"
+    directory = f"{storage.get('path') or f'/mnt/pve/{held.storage}'}/images"
     if one.inside:
-        return f"qemu-img snapshot -d {one.name} {folder}/{one.place}"
+        return f"qemu-img snapshot -d {one.name} {directory}/{one.place}"
     match held.type:
         case "lvmthin":
             return f"lvremove {storage.get('vgname')}/{one.place}"
         case "rbd":
             return f"rbd -p {storage.get('pool') or 'rbd'} snap rm {one.place}"
         case "btrfs":
-            return f"btrfs subvolume delete {folder}/{one.place}"
+            return f"btrfs subvolume delete {directory}/{one.place}"
     return ""
