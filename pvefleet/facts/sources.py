@@ -1,8 +1,11 @@
-"""Sources of facts: shell fragments that only read, run side by side on a node in one round trip.
+"""Sources of facts: read-only shell fragments that run in parallel on a node, in one round trip.
 
-Every fragment has its own limit in seconds. One that does not end, not even after SIGKILL (a read from a hung
-/etc/pve can be unkillable), is left behind on the node and costs its limit once; the others' answers still arrive.
+Every source has a timeout. A source that survives even SIGKILL (a read from a hung /etc/pve can be unkillable) is left
+behind on the node. It delays the poll once, by its timeout, and the answers of the other sources still arrive.
 The script also samples the node's load, before and after its sources.
+
+Starting processes is what makes a poll slow on a busy node. A source therefore costs one subshell, and sources with
+similar timeouts share one ``timeout`` process.
 """
 
 from __future__ import annotations
@@ -22,29 +25,28 @@ from pvefleet.facts.observation import Problem, ProblemKind, Seen
 T = TypeVar("T")
 
 _NAME = re.compile(r"[a-z][a-z0-9-]*\Z")
-_ONE_COMMAND = re.compile(r"[a-z][a-z-]*( [\w./:=,-]+)+\Z")
-"""A program and its arguments: it needs no shell of its own."""
 _TAR_CHANGED = 1
-"""GNU tar's exit status where a file was replaced or removed while it read."""
-_TIMED_OUT = frozenset({124, 137})
+"""GNU tar's exit status if a file was replaced or removed while tar read it."""
+_EXPIRED = 124
+_TIMED_OUT = frozenset({_EXPIRED, 137})
 _NOT_FOUND = 127
 _TOO_MUCH = 153
-"""SIGXFSZ: what it printed filled its share of the node's memory, in which answers wait."""
+"""Exit status after SIGXFSZ: the output exceeded its size limit. Answers are buffered in the node's memory."""
 _MOST_BLOCKS = 200_000
-"""About 100 MB, in the blocks of 512 bytes that sh counts. No cluster's answers come near."""
+"""Output limit per source: about 100 MB, in sh's blocks of 512 bytes. Real answers are far smaller."""
 
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """One thing to read on a node.
+    """A command or file to read on a node.
 
     Attributes:
-        name: unique key of the answer: lower-case letters, digits, dashes.
-        shell: POSIX shell text; its standard input is empty.
-        seconds: it is stopped after this long.
-        needs_pmxcfs: skip it where the probe of /etc/pve fails or hangs.
-        quick: reads some small files and waits for nobody. All of these take turns in one shell, which costs the node
-            half; the longest of their limits is the limit of all. Those that it cuts off count as stopped, each.
+        name: unique key of the answer: lower-case letters, digits and dashes.
+        shell: POSIX shell text. It runs in a subshell with empty standard input, so ``$$`` is not its own PID.
+        seconds: the timeout. It is up to a quarter longer if the source shares it with another source.
+        needs_pmxcfs: skip the source if the probe of /etc/pve fails or hangs.
+        quick: the source only reads small files and waits for no other process. Quick sources run one after another,
+            under the longest of their timeouts. Each one that has not finished by then counts as timed out.
     """
 
     name: str
@@ -56,7 +58,7 @@ class Source:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What one source gave. The exit status is None where it never ended, or was skipped as /etc/pve did not answer."""
+    """The result of one source. *exit* is None if the source never ended, or was skipped for a lack of /etc/pve."""
 
     exit: int | None
     stdout: bytes
@@ -65,24 +67,24 @@ class Answer:
 
     @property
     def timed_out(self) -> bool:
-        """Was it stopped, or left behind, at its limit?"""
+        """Whether the source was stopped, or left behind, at its timeout."""
         return not self.skipped and (self.exit is None or self.exit in _TIMED_OUT)
 
 
 def scaled(seconds: int) -> str:
-    """Return shell text for a timeout inside a source, which grows with the node's load as the source's own does."""
+    """Return shell text for a timeout inside a source. Like the source's own timeout, it grows with the node's load."""
     return f"$(({seconds} * ${{slowdown:-1}}))"
 
 
 def read_once(path: str) -> str:
-    """Return shell text that prints a file of the cluster file system as it is now, and of one version."""
+    """Return shell text that prints the current content of a file in /etc/pve, without mixing two versions."""
     return f"{READ_WHOLE} if={shlex.quote(path)}"
 
 
 def read_generated(path: str) -> str:
-    """Return shell text that prints a JSON file that pmxcfs makes up when it is read, by a single read as well.
+    """Return shell text that prints a JSON file that pmxcfs generates on access, with a single read.
 
-    One that grows while it is read is cut off. A whole one has its last brace by itself.
+    A file that grows during the read is truncated, and is read again. A complete file ends in a line with only a brace.
     """
     return (
         f"for n in 1 2 3 4 5; do all=$({read_once(path)}) || exit; "
@@ -110,37 +112,39 @@ if [ -n "$busy" ]; then print_load; printf '\\n@%s end 0 0\\n' "$nonce"; exit; f
 
 _RUNNER = """\
 began=$(date +%s.%N)
-d=$(mktemp -d /run/pvefleet.XXXXXXXX 2>/dev/null || mktemp -d) || exit 90
-watch=
-trap 'rm -rf "$d"; [ -z "$watch" ] || kill "$watch" 2>/dev/null' EXIT
-mkfifo "$d/ended" || exit 90
-exec 3<>"$d/ended"
-job() {
-  name=$1 seconds=$2
-  shift 2
-  timeout -k 1 "$seconds" "$@" >"$d/$name.out" 2>"$d/$name.err" </dev/null 3>&-
-  echo $? >"$d/$name.rc"
-  echo "$name" >&3
-}
-turns() {
-  seconds=$1 text=$2; shift 2
-  d=$d timeout -k 1 "$seconds" /bin/sh -c "$text" >/dev/null 2>&1 </dev/null 3>&-
-  for n in "$@"; do echo "$n" >&3; done
-}
-skip() {
-  for n in "$@"; do echo skipped >"$d/$n.rc"; echo "$n" >&3; done
-}
+d=$(mktemp -d /run/pvefleet.XXXXXXXX 2>/dev/null) || d=$(mktemp -d) || exit 90
+trap 'rm -rf "$d"' EXIT
+export _answers="$d"
 """
 
+_SUPERVISOR = f"""\
+_jobs=
+_expire() {{
+  trap '' URG TERM
+  for _job in $_jobs; do
+    if kill -0 "${{_job#*:}}"; then echo {_EXPIRED} >"$_answers/${{_job%:*}}.rc"; else _collect; fi
+  done
+  kill -TERM "-$PPID"
+  wait
+  exit
+}}
+_collect() {{ wait "${{_job#*:}}"; echo $? >"$_answers/${{_job%:*}}.rc"; }}
+trap _expire URG
+"""
+"""Start of the shell that runs a group of sources under one ``timeout``. ``$_jobs`` lists them as ``NAME:PID``.
+
+``timeout`` signals its whole process group. It sends SIGURG, which the sources ignore, so that the supervisor can first
+record which sources have finished: a source that exits on SIGTERM must not pass for one that answered. The supervisor
+then sends SIGTERM, and ``timeout`` sends SIGKILL a second later. The supervisor touches nothing that can hang, so it
+always ends, even if a source is unkillable.
+"""
+_COLLECT = "for _job in $_jobs; do _collect; done\n"
+_QUICK_JOB = "_quick"
+"""Name of the job that runs the quick sources one after another. It is not a valid source name."""
+
 _TAIL = """\
-(trap 'kill "$nap" 2>/dev/null; exit' TERM
- sleep "$limit" & nap=$!
- wait "$nap"; echo deadline >&3) >/dev/null 2>&1 </dev/null &
-watch=$!
-while [ "$jobs" -gt 0 ] && read -r name <&3; do
-  [ "$name" != deadline ] || break
-  jobs=$((jobs - 1))
-done
+wait
+} >/dev/null 2>&1 </dev/null
 sample_load
 printf '\\n@%s stderr\\n' "$nonce" >"$d/stderr"
 set --
@@ -153,7 +157,7 @@ for name in $names; do
   set -- "$@" "$d/stderr"
   [ ! -s "$d/$name.err" ] || set -- "$@" "$d/$name.err"
 done
-# Whoever asked may be gone: what was written here goes all the same.
+# Remove the temporary directory even if the client has disconnected.
 trap '' PIPE
 cat "$@"
 print_load
@@ -161,48 +165,50 @@ printf '\\n@%s end %s %s\\n' "$nonce" "$began" "$(date +%s.%N)"
 """
 
 _GRACE = 1.5
-"""Seconds between the longest limit and giving up on a fragment that even SIGKILL does not end."""
+"""Seconds allowed for starting the sources and sending the answers."""
+_SHARED_TIMEOUT_RATIO = 1.25
+"""A source shares the ``timeout`` process of another source whose timeout is at most this many times as long."""
 
 
 def compose(sources: Sequence[Source], probe: Source, *, defer_if_busy: bool = False, slowdown: int = 1) -> str:
-    """Return the script that runs *sources* side by side; its ``$1`` is the nonce that frames the answers.
+    """Return the script that runs *sources* in parallel. Its ``$1`` is the nonce that delimits the answers.
 
-    *probe* asks /etc/pve for a sign of life. It runs like any other source; those with ``needs_pmxcfs`` wait for it and
-    are skipped unless it exits 0.
+    *probe* checks that /etc/pve responds. It runs like any other source. Sources with ``needs_pmxcfs`` wait for the
+    probe and are skipped unless it exits with 0.
 
     Args:
         defer_if_busy: on a node that may be busy, start no source and report only the load.
         slowdown: the factor for timeouts inside the sources; see :func:`scaled`.
     """
-    everything = (probe, *sources)
-    names = [source.name for source in everything]
+    all_sources = (probe, *sources)
+    names = [source.name for source in all_sources]
     if len(set(names) - {load.NAME}) != len(names) or not all(_NAME.match(name) for name in names):
         raise ValueError(f"source names must be unique and plain: {names}")
-    free = [source for source in sources if not source.needs_pmxcfs]
-    bound = [source for source in sources if source.needs_pmxcfs]
+    independent = [source for source in sources if not source.needs_pmxcfs]
+    after_probe = [source for source in sources if source.needs_pmxcfs]
     lines = [
         _HEAD,
         _DEFER if defer_if_busy else "",
         _RUNNER,
         f"export slowdown={slowdown}\n",
-        f"names='{' '.join(names)}' jobs={len(names)} limit={script_seconds(sources, probe) - 1}\n",
+        f"names='{' '.join(names)}'\n{{\n",
     ]
-    lines += [f"({job}) >/dev/null 2>&1 </dev/null &\n" for job in _jobs(free)]
-    lines.append(f"(\n{_job(probe)}\n")
-    if bound:
+    lines += [f"{command} &\n" for command in _group_commands(independent)]
+    lines += [f"{command}\n" for command in _group_commands([probe])]
+    if after_probe:
         lines.append(f'if read -r rc <"$d/{probe.name}.rc" && [ "$rc" = 0 ]; then\n')
-        lines += [f"({job}) &\n" for job in _jobs(bound)]
-        lines.append("else\nskip " + " ".join(source.name for source in bound) + "\nfi\n")
-    lines.append(") >/dev/null 2>&1 </dev/null &\n")
+        lines += [f"{command} &\n" for command in _group_commands(after_probe)]
+        skipped = " ".join(source.name for source in after_probe)
+        lines.append(f'else\nfor name in {skipped}; do echo skipped >"$d/$name.rc"; done\nfi\n')
     lines.append(_TAIL)
     return "".join(lines)
 
 
 def script_seconds(sources: Sequence[Source], probe: Source) -> float:
-    """Return how long the composed script may take at the very most, in seconds."""
-    free = max((source.seconds for source in sources if not source.needs_pmxcfs), default=0.0)
-    bound = max((source.seconds for source in sources if source.needs_pmxcfs), default=0.0)
-    return max(free, probe.seconds + bound) + 1 + _GRACE
+    """Return the maximum duration of the composed script, in seconds."""
+    independent = max((source.seconds for source in sources if not source.needs_pmxcfs), default=0.0)
+    after_probe = max((source.seconds for source in sources if source.needs_pmxcfs), default=0.0)
+    return max(independent, probe.seconds + after_probe) + 1 + _GRACE
 
 
 def extend_timeouts(
@@ -221,48 +227,50 @@ def extend_timeouts(
     return tuple(extend(source, after_probe if source.needs_pmxcfs else max_seconds) for source in sources), probe
 
 
-def _jobs(sources: Sequence[Source]) -> list[str]:
-    """Return the shell commands that run *sources*, to be started side by side."""
-    quick = [source for source in sources if source.quick]
-    jobs = [_job(source) for source in sources if not source.quick]
-    if quick:
-        text = "".join(
-            f'(\n{one.shell}\n) >"$d/{one.name}.out" 2>"$d/{one.name}.err"; echo $? >"$d/{one.name}.rc"\n'
-            for one in quick
-        )
-        seconds, names = max(one.seconds for one in quick), " ".join(one.name for one in quick)
-        jobs.append(f"turns {seconds:g} {shlex.quote(text)} {names}")
-    return jobs
+def _group_commands(sources: Sequence[Source]) -> list[str]:
+    """Return the shell commands that run *sources*: one ``timeout`` and supervisor per group of similar timeouts."""
+    jobs = [(source.seconds, source.name, _subshell(source)) for source in sources if not source.quick]
+    if quick := [source for source in sources if source.quick]:
+        sequence = "".join(f'{_subshell(source)}; echo $? >"$_answers/{source.name}.rc"\n' for source in quick)
+        jobs.append((max(source.seconds for source in quick), _QUICK_JOB, f"(\n{sequence})"))
+    groups: dict[float, str] = {}
+    for seconds, name, command in sorted(jobs, key=lambda job: -job[0]):
+        timeout = next((longer for longer in groups if longer <= seconds * _SHARED_TIMEOUT_RATIO), seconds)
+        groups[timeout] = groups.get(timeout, "") + f'{command} &\n_jobs="$_jobs {name}:$!"\n'
+    return [
+        f"timeout -s URG -k 1 {timeout:g} /bin/sh -c {shlex.quote(_SUPERVISOR + text + _COLLECT)}"
+        for timeout, text in groups.items()
+    ]
 
 
-def _job(source: Source) -> str:
-    command = source.shell if _ONE_COMMAND.match(source.shell) else f"/bin/sh -c {shlex.quote(source.shell)}"
-    return f"job {source.name} {source.seconds:g} {command}"
+def _subshell(source: Source) -> str:
+    """Return shell text that runs *source*. It costs one process, which the source's last command replaces."""
+    return f'(\n{source.shell}\n) >"$_answers/{source.name}.out" 2>"$_answers/{source.name}.err"'
 
 
 class Alike:
-    """Values of answers that several nodes gave byte for byte alike: each such text is parsed once and kept once.
+    """A cache that parses and stores identical output from several nodes only once.
 
-    With thousands of guests, sixteen copies of one list would cost sixteen times the time and the memory.
+    With thousands of guests, sixteen copies of the guest list would cost sixteen times the time and memory.
     """
 
     def __init__(self) -> None:
         self._parsed = cache(lambda parser, text: parser(text))
 
     def once(self, parser: Callable[[str], T]) -> Callable[[str], T]:
-        """Return *parser* with a memory: a text that it has read before gives the very same value."""
+        """Return a caching version of *parser*, which returns the same object for a text that it has parsed before."""
         return partial(self._parsed, parser)
 
 
 @dataclass(frozen=True, slots=True)
 class Answers:
-    """All answers of one node; its own clock around the reading is in seconds since the epoch."""
+    """All answers of one node. *began* and *ended* are times by the node's clock, in seconds since the epoch."""
 
     by_name: Mapping[str, Answer]
     began: float
     ended: float
     missing: str = "not included in this older recording"
-    """Why an answer is not among them."""
+    """The reason to report for an answer that is not in :attr:`by_name`."""
 
     @property
     def load_samples(self) -> bytes:
@@ -278,12 +286,12 @@ class Answers:
         exits: Sequence[int] = (0,),
         absent: Sequence[str] = (),
     ) -> Seen[T]:
-        """Return what *parser* makes of the answer called *name*.
+        """Parse the answer called *name* with *parser*, and return the value or the reason why there is none.
 
         Args:
             source: the native command or file, as an operator would name it.
-            exits: exit statuses that come with a full answer.
-            absent: texts on standard error that mean that the thing does not exist there.
+            exits: exit statuses that indicate a complete answer.
+            absent: texts on standard error which mean that the file or service does not exist on the node.
         """
         answer = self.by_name.get(name)
         if answer is None:
@@ -294,36 +302,36 @@ class Answers:
             return Seen(source, problem=Problem(ProblemKind.TIMED_OUT, f"{source} timed out"))
         if answer.exit == _TOO_MUCH:
             return Seen(source, problem=Problem(ProblemKind.FAILED, f"{source} exceeded the output size limit"))
-        said = answer.stderr.decode("utf-8", "replace").strip()
+        stderr = answer.stderr.decode("utf-8", "replace").strip()
         if answer.exit not in exits:
-            gone = answer.exit == _NOT_FOUND or any(text in said for text in absent)
-            kind = ProblemKind.ABSENT if gone else ProblemKind.FAILED
-            first = said.splitlines()[0] if said else f"{source} exited with status {answer.exit}"
-            return Seen(source, problem=Problem(kind, first))
+            is_absent = answer.exit == _NOT_FOUND or any(text in stderr for text in absent)
+            kind = ProblemKind.ABSENT if is_absent else ProblemKind.FAILED
+            message = stderr.splitlines()[0] if stderr else f"{source} exited with status {answer.exit}"
+            return Seen(source, problem=Problem(kind, message))
         try:
             return Seen(source, parser(answer.stdout.decode("utf-8", "replace")))
         except ParseError as error:
             return Seen(source, problem=Problem(ProblemKind.NOT_UNDERSTOOD, str(error)))
 
     def read_archive(self, name: str, source: str, parser: Callable[[bytes], T]) -> Seen[T]:
-        """Return what *parser* makes of the answer called *name*, which has an archive of tar in it."""
+        """Parse the answer called *name*, which contains a tar archive, with *parser*."""
         return self.read(name, source, lambda _: parser(self.by_name[name].stdout), exits=(0, _TAR_CHANGED))
 
 
 class BrokenOff(ValueError):
-    """The script's output has no end mark: the answer is not whole."""
+    """The script's output is incomplete: its end marker is missing."""
 
 
 def decode(output: bytes, nonce: str) -> Answers:
-    """Take the composed script's *output* apart; BrokenOff where its end is missing."""
+    """Split the composed script's *output* into answers. Raise :class:`BrokenOff` if the end marker is missing."""
     parts = re.split(rb"\n@" + re.escape(nonce.encode()) + rb" ([^\n]*)\n", output)
-    heads = [head.decode("ascii", "replace").split() for head in parts[1::2]]
+    headers = [head.decode("ascii", "replace").split() for head in parts[1::2]]
     bodies = parts[2::2]
-    if not heads or heads[-1][0] != "end" or len(heads[-1]) != 3:
+    if not headers or headers[-1][0] != "end" or len(headers[-1]) != 3:
         raise BrokenOff("the node's response was incomplete")
     by_name: dict[str, Answer] = {}
-    for at in range(0, len(heads) - 1, 2):
-        name, status = heads[at]
+    for index in range(0, len(headers) - 1, 2):
+        name, status = headers[index]
         code = int(status) if status.isdigit() else None
-        by_name[name] = Answer(code, bodies[at], bodies[at + 1], skipped=status == "skipped")
-    return Answers(by_name, float(heads[-1][1]), float(heads[-1][2]))
+        by_name[name] = Answer(code, bodies[index], bodies[index + 1], skipped=status == "skipped")
+    return Answers(by_name, float(headers[-1][1]), float(headers[-1][2]))

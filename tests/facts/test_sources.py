@@ -7,6 +7,7 @@ import signal
 import subprocess
 import time
 from dataclasses import replace
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,7 @@ from parsers.errors import ParseError
 from pvefleet.facts.observation import Problem, ProblemKind
 from pvefleet.facts.sources import Alike, BrokenOff, Source, compose, decode, read_generated
 from tests.support.sources import NONCE, WELL, run
+from tests.support.waiting import HANGS
 
 pytestmark = pytest.mark.clocked
 
@@ -57,26 +59,37 @@ def test_a_source_that_ignores_sigterm_is_killed() -> None:
 
 
 def test_a_source_that_not_even_sigkill_ends_is_left_behind(tmp_path: Path) -> None:
-    """Stands in for a process in uninterruptible sleep: `timeout` waits for such a child for ever, and so would we."""
-    script = compose([Source("stuck", "echo never", 1), Source("quick", "echo yes", 1)], WELL)
-    fake = tmp_path / "timeout"
-    fake.write_text(
-        f'#!/bin/sh\ncase "$*" in *never*) echo $$ >{tmp_path}/pid; exec sleep 30;; esac\nshift 3; exec "$@"\n'
-    )
-    fake.chmod(0o755)
-    script = script.replace("PATH=/usr/local/sbin", f"PATH={tmp_path}:/usr/local/sbin")
+    """A process in its own session is out of reach of every signal, like one in uninterruptible sleep."""
+    stuck = Source("stuck", f"exec setsid sh -c 'echo $$ >{tmp_path}/pid; exec sleep 60'", 1)
 
-    started = time.monotonic()
-    done = subprocess.run(
-        ["/bin/sh", "-s", "--", NONCE], input=script.encode(), capture_output=True, timeout=30, check=True
-    )
+    answers = run(stuck, Source("other", "echo yes", 1))
+    # Raises if the script waited for the process to end.
     os.kill(int((tmp_path / "pid").read_text()), signal.SIGKILL)
 
-    assert time.monotonic() - started < 20
-    answers = decode(done.stdout, NONCE)
-    assert answers.by_name["stuck"].exit is None
     assert answers.by_name["stuck"].timed_out
-    assert answers.by_name["quick"].stdout == b"yes\n"
+    assert answers.by_name["other"].stdout == b"yes\n"
+
+
+def test_sources_that_share_a_timeout_with_a_stuck_source_keep_their_exit_status() -> None:
+    answers = run(Source("before", "exit 3", 1), Source("stuck", "sleep 20", 1), Source("after", "exit 4", 1))
+
+    assert [answers.by_name[name].exit for name in ("before", "stuck", "after")] == [3, 124, 4]
+
+
+def test_a_source_that_exits_with_0_on_sigterm_has_timed_out() -> None:
+    polite = Source("polite", "trap 'exit 0' TERM; echo partial; sleep 20 & wait", 1)
+
+    assert run(Source("stuck", "sleep 20", 1), polite).by_name["polite"].timed_out
+
+
+def test_a_timeout_ends_the_children_of_a_source_but_no_source_with_a_longer_timeout(tmp_path: Path) -> None:
+    answers = run(
+        Source("stuck", f"flock {tmp_path}/lock sleep 60; true", 1),
+        Source("patient", f"sleep 2; flock -w 10 {tmp_path}/lock echo released", 20),
+    )
+
+    assert answers.by_name["stuck"].timed_out
+    assert answers.by_name["patient"].stdout == b"released\n"
 
 
 def test_sources_that_answer_at_once_take_turns_in_one_shell_and_stay_apart() -> None:
@@ -234,3 +247,26 @@ def test_a_generated_file_that_is_not_there_is_a_failure(tmp_path: Path) -> None
 
     assert done.returncode != 0
     assert b"No such file" in done.stderr
+
+
+def count_processes(sources: list[Source]) -> int:
+    """Return how many processes the script starts: a new PID namespace numbers them consecutively."""
+    unshare = ["unshare", "--user", "--map-root-user", "--pid", "--fork"]
+    next_pid = f"/bin/sh -s -- {NONCE}; /bin/sh -c 'echo $$' >&2; true"
+    script = compose(sources, replace(WELL, seconds=HANGS)).encode()
+    done = subprocess.run([*unshare, "/bin/sh", "-c", next_pid], input=script, capture_output=True, check=True)
+    assert all(answer.exit == 0 for answer in decode(done.stdout, NONCE).by_name.values())
+    return int(done.stderr) - len(["outer shell", "script", "echo"])
+
+
+def test_the_script_starts_one_process_per_source_and_a_fixed_number_besides() -> None:
+    kinds = list(product((20, 40, 50), (False, True), (False, True))) * 3
+    sources = [
+        Source(f"source-{number}", "cd / && cat /dev/null", seconds, needs_pmxcfs=needs_pmxcfs, quick=quick)
+        for number, (seconds, needs_pmxcfs, quick) in enumerate(kinds)
+    ]
+    # mktemp (twice if /run is not writable), date twice, cat and rm; the probe; two sequences of quick sources; and
+    # timeout with a supervisor for the probe and for two timeouts each with and without pmxcfs.
+    fixed = 6 + 1 + 2 + 2 * 5
+
+    assert len(sources) < count_processes(sources) <= len(sources) + fixed

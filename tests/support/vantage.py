@@ -19,7 +19,7 @@ class Scripted:
     broken: bool = False
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
-        names = re.search(rb"^names='?([^'\n]*?)'? jobs=", stdin, re.M)
+        names = re.search(rb"^names='([^']*)'", stdin, re.M)
         assert names
         out = ""
         for source in names[1].decode().split():
