@@ -1,7 +1,7 @@
-"""``cluster.acme-register``, ``acme-plugin`` and ``acme-order``: certificates of an ACME authority, by ``pvenode``.
+"""``cluster.acme-register``, ``acme-plugin`` and ``acme-order``: obtain certificates from an ACME CA with ``pvenode``.
 
-Accounts and plugins are the cluster's: any node that writes /etc/pve makes them. A plugin's data, the passwords of a
-DNS provider, goes through a pipe into a file of a memory file system, for as long as ``pvenode`` reads it.
+Accounts and plugins are cluster-wide, so any node with a writable /etc/pve can create them. A plugin's data (the DNS
+provider's credentials) is piped into a file on tmpfs, which exists only while ``pvenode`` reads it.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ _WITHIN = 10.0
 _DATA = "the DNS plugin's API data"
 _EAB = "the external account binding (EAB) key ID and key"
 _ORDER_SECONDS = 900.0
-"""Proof by DNS alone waits for half a minute by default, and again for every domain."""
+"""Timeout of an order. By default, a DNS challenge alone waits 30 seconds for each domain."""
 _TASK = "acme-order"
 
 _REGISTER_BOUND = """\
 set -u
 agrees() {
-  # An authority without terms is not asked about: its first question is for the key id.
+  # If the CA has no terms of service, pvenode does not ask for agreement: its first prompt is for the key ID.
   told=$(curl -fsS -m 20 "$1" 2>/dev/null </dev/null) && case $told in *termsOfService*) ;; *) return ;; esac
   echo y
 }
@@ -56,7 +56,7 @@ pvenode acme plugin add dns "$1" --api "$2" --data "$file" --validation-delay "$
 
 @dataclass(frozen=True, slots=True)
 class AcmeNode:
-    """The node that makes an account or a plugin."""
+    """The node on which an account or a plugin is created."""
 
     node: str
 
@@ -71,11 +71,11 @@ def _place(facts: ClusterFacts) -> AcmeNode:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Register(Procedure[AcmeNode]):
-    """Register an account at an ACME authority, agreeing to its terms.
+    """Register an account with an ACME CA, and agree to its terms of service.
 
     Attributes:
-        contact: a mail address.
-        eab: a file with the key id and the key that some authorities ask for, a line each; empty without.
+        contact: an email address.
+        eab: a file with the key ID and the key for external account binding, one per line; empty if not required.
     """
 
     name: ClassVar[str] = "cluster.acme-register"
@@ -91,37 +91,33 @@ class Register(Procedure[AcmeNode]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"register ACME account {self.account}"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} cluster.acme-status"
 
     @property
     def secret_files(self) -> Mapping[str, str]:
-        """The secret that a command needs, and the file it is in."""
         return {_EAB: self.eab} if self.eab else {}
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
-        """Yield nothing: what has to hold is a gate."""
+        """Yield no findings: all preconditions are gates."""
         yield from ()
 
     def premise(self, facts: ClusterFacts) -> AcmeNode:
-        """Return who registers; refuse a name that is taken."""
-        place = _place(facts)
-        found = acme.of(facts, place.node)
-        if found and self.account in found.accounts:
-            raise Refused(f"ACME account {self.account} already exists (directory: {found.accounts[self.account]})")
-        return place
+        """Choose the node that registers the account. Refuse if the account name is taken."""
+        chosen = _place(facts)
+        config = acme.of(facts, chosen.node)
+        if config and self.account in config.accounts:
+            raise Refused(f"ACME account {self.account} already exists (directory: {config.accounts[self.account]})")
+        return chosen
 
     def lanes(self, premise: AcmeNode) -> Iterator[Lane]:
-        """Yield one lane."""
-        words = (self.account, self.contact, "--directory", self.directory)
-        plain = ("pvenode", "acme", "account", "register", *words)
+        arguments = (self.account, self.contact, "--directory", self.directory)
+        plain = ("pvenode", "acme", "account", "register", *arguments)
         if self.eab:
-            argv = ("/bin/sh", "-c", _REGISTER_BOUND, "pvefleet-acme", *words)
+            argv = ("/bin/sh", "-c", _REGISTER_BOUND, "pvefleet-acme", *arguments)
             act = Command(premise.node, argv, _SECONDS, note=" ".join(plain), stdin_prompt=_EAB)
         else:
             act = Command(premise.node, plain, _SECONDS, b"y\n")
@@ -140,12 +136,12 @@ class Register(Procedure[AcmeNode]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AddPlugin(Procedure[AcmeNode]):
-    """Add a way to prove domains by DNS.
+    """Add an ACME plugin that validates domains with DNS challenges.
 
     Attributes:
-        api: the provider, as Proxmox VE names it.
-        data: the file with the provider's settings on the workstation, ``KEY=VALUE`` a line.
-        delay: seconds that a DNS record takes until everybody sees it.
+        api: Proxmox VE's name for the DNS provider.
+        data: the file on the workstation with the provider's settings, one ``KEY=VALUE`` per line.
+        delay: seconds to wait for a DNS record to propagate.
     """
 
     name: ClassVar[str] = "cluster.acme-plugin"
@@ -161,33 +157,29 @@ class AddPlugin(Procedure[AcmeNode]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"add ACME plugin {self.plugin}"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} cluster.acme-status"
 
     @property
     def secret_files(self) -> Mapping[str, str]:
-        """The secret that a command needs, and the file it is in."""
         return {_DATA: self.data}
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
-        """Yield nothing: what has to hold is a gate."""
+        """Yield no findings: all preconditions are gates."""
         yield from ()
 
     def premise(self, facts: ClusterFacts) -> AcmeNode:
-        """Return who adds it; refuse a name that is taken."""
-        place = _place(facts)
-        if acme.has_plugin(facts, node=place.node, plugin=self.plugin).met:
+        """Choose the node that adds the plugin. Refuse if the plugin name is taken."""
+        chosen = _place(facts)
+        if acme.has_plugin(facts, node=chosen.node, plugin=self.plugin).met:
             hint = f"{PROGRAM} cluster.acme-status"
             raise Refused(f"ACME plugin {self.plugin} already exists", hint=hint)
-        return place
+        return chosen
 
     def lanes(self, premise: AcmeNode) -> Iterator[Lane]:
-        """Yield one lane."""
         gate = (partial(cluster_health.pmxcfs_writable, node=premise.node),)
         add = ("/bin/sh", "-c", _ADD, "pvefleet-acme", self.plugin, self.api, str(self.delay))
         note = f"pvenode acme plugin add dns {self.plugin} --api {self.api} --data FILE --validation-delay {self.delay}"
@@ -215,11 +207,11 @@ class AddPlugin(Procedure[AcmeNode]):
 
 @dataclass(frozen=True, slots=True)
 class Before:
-    """What an order rests on.
+    """The premise of an ACME order.
 
     Attributes:
-        settings: the node's settings for its orders.
-        certificate: the fingerprint of the custom certificate that is there; empty for none.
+        settings: the node's current ACME settings.
+        certificate: the fingerprint of the current custom certificate; empty if there is none.
     """
 
     settings: Mapping[str, str]
@@ -228,12 +220,12 @@ class Before:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Order(Procedure[Before]):
-    """Order a certificate for a node, and let its pveproxy serve it.
+    """Order an ACME certificate for a node, and make its pveproxy serve the certificate.
 
     Attributes:
-        account: empty: the one that the node is set to already.
-        domains: the names, each with the plugin that proves it; empty: what the node is set to already.
-        accepted: the risks that were taken, as ``CODE:SUBJECT``.
+        account: the ACME account; empty keeps the node's configured account.
+        domains: each domain with the plugin that validates it; empty keeps the node's configured domains.
+        accepted: the accepted risks, as ``CODE:SUBJECT``.
     """
 
     name: ClassVar[str] = "cluster.acme-order"
@@ -249,42 +241,40 @@ class Order(Procedure[Before]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"order an ACME certificate for {self.node}"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} cluster.certs"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield the risk of an order that counts and was never tried."""
-        found = acme.of(facts, self.node)
-        if found is not None:
-            account, domains = self.account or found.account, self.domains or found.domains
+        """Warn about a production order for domains that have never been validated."""
+        config = acme.of(facts, self.node)
+        if config is not None:
+            account, domains = self.account or config.account, self.domains or config.domains
             yield from acme.untried(facts, node=self.node, account=account, domains=domains)
 
     def premise(self, facts: ClusterFacts) -> Before:
-        """Return settings and certificate as they are; refuse where nothing says what to order."""
-        found = acme.of(facts, self.node)
-        if found is None:
+        """Return the current settings and certificate. Refuse if no domain is given or configured."""
+        config = acme.of(facts, self.node)
+        if config is None:
             raise Refused(f"the ACME settings of {self.node} could not be read")
-        if not self.domains and not found.domains:
-            why = f"no ACME domain is configured for {self.node}; pass --domain NAME or --domain NAME=PLUGIN"
-            raise Refused(why, hint=f"{PROGRAM} --help cluster.acme-order")
-        return Before(dict(found.settings), custom_certificate.fingerprint_now(facts, self.node))
+        if not self.domains and not config.domains:
+            message = f"no ACME domain is configured for {self.node}; pass --domain NAME or --domain NAME=PLUGIN"
+            raise Refused(message, hint=f"{PROGRAM} --help cluster.acme-order")
+        return Before(dict(config.settings), custom_certificate.fingerprint_now(facts, self.node))
 
     def lanes(self, premise: Before) -> Iterator[Lane]:
-        """Yield one lane: the settings, then the order."""
+        """Yield one lane, which configures the node and then orders the certificate."""
         wanted = self._settings(premise.settings)
-        meant = AcmeFacts(wanted)
+        config = AcmeFacts(wanted)
         writable = partial(cluster_health.pmxcfs_writable, node=self.node)
-        possible = partial(acme.can_order, node=self.node, account=meant.account, domains=meant.domains)
+        can_order = partial(acme.can_order, node=self.node, account=config.account, domains=config.domains)
         settings = Step(
             id=f"settings/{self.node}",
             title=f"configure the ACME account and domains of {self.node}: {', '.join(wanted.values())}",
             reads=_READS,
-            gate=(writable, possible),
+            gate=(writable, can_order),
             act=(_configure(self.node, premise.settings, wanted),),
             done=(partial(acme.is_set, node=self.node, settings=wanted),),
             timeout=_WITHIN,
@@ -303,7 +293,7 @@ class Order(Procedure[Before]):
             id=f"order/{self.node}",
             title=f"order the ACME certificate and install it on {self.node}",
             reads=self.reads,
-            gate=(writable, possible, partial(tasks.idle, node=self.node, task=_TASK)),
+            gate=(writable, can_order, partial(tasks.idle, node=self.node, task=_TASK)),
             act=(detached.start(self.node, _TASK, command, seconds=_ORDER_SECONDS),),
             done=(partial(checks.another, node=self.node, path=CUSTOM, since=premise.certificate),),
             settled=(
@@ -317,7 +307,7 @@ class Order(Procedure[Before]):
         yield Lane((settings, order))
 
     def _settings(self, now: Mapping[str, str]) -> dict[str, str]:
-        """Return the settings that the order needs, as ``pvenode config set`` takes them."""
+        """Return the settings that the order needs, in the format of ``pvenode config set``."""
         account = f"account={self.account or AcmeFacts(now).account}"
         if self.domains:
             return {"acme": account} | {
@@ -330,7 +320,7 @@ class Order(Procedure[Before]):
 
 
 def _configure(node: str, now: Mapping[str, str], wanted: Mapping[str, str]) -> Command:
-    """Return the command that brings a node's settings from *now* to *wanted*."""
-    words = [word for key, value in wanted.items() for word in (f"--{key}", value)]
-    gone = ",".join(key for key in now if key not in wanted)
-    return Command(node, ("pvenode", "config", "set", *words, *(("--delete", gone) if gone else ())), 30.0)
+    """Return the command that changes a node's settings from *now* to *wanted*."""
+    arguments = [argument for key, value in wanted.items() for argument in (f"--{key}", value)]
+    removed = ",".join(key for key in now if key not in wanted)
+    return Command(node, ("pvenode", "config", "set", *arguments, *(("--delete", removed) if removed else ())), 30.0)

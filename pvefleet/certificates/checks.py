@@ -1,6 +1,6 @@
-"""Certificates: when they end, what is missing, whether pveproxy serves the one it should.
+"""Certificate checks: expiry, missing files, and whether pveproxy serves the expected certificate.
 
-First the report and its findings, then what procedures ask of one node.
+The report and its findings come first, followed by the gates that procedures use for one node.
 """
 
 from __future__ import annotations
@@ -36,18 +36,18 @@ _DAY = 86400.0
 NOW_DAYS = 7
 _SOON_DAYS = 30
 _RENEWED_DAYS = 13
-"""Proxmox VE renews a node's own one each day on which it has less than 14 days left."""
+"""Proxmox VE's daily job renews a node certificate that has less than 14 days left."""
 _AUTHORITY_DAYS = 60
 _SIGNING_DAYS = 14
-"""With less than this left, Proxmox VE signs nothing with its authority any more."""
+"""Proxmox VE does not sign with a CA that has fewer days left than this."""
 _AREAS = ("NOD", "PMX", "CLK", "OUT")
-"""Of what a status finds, what also says why a certificate was not seen, or when it ends."""
+"""Code prefixes of the status findings that explain why a certificate was not read, or affect when it expires."""
 
 
 def certificates_report(facts: ClusterFacts) -> CertificatesReport:
-    """Return every certificate that was seen, and what is wrong with them."""
-    rows = [_row(node, found, one) for node, found in _nodes(facts) for one in found.files.value or () if one.ends]
-    status = [one for one in own_findings(facts, membership(facts)) if one.code.startswith(_AREAS)]
+    """Return the report of all certificates that were read, with their findings."""
+    rows = [_row(node, found, file) for node, found in _nodes(facts) for file in found.files.value or () if file.ends]
+    status = [finding for finding in own_findings(facts, membership(facts)) if finding.code.startswith(_AREAS)]
     findings = [*status, *certificate_findings(facts)]
     return CertificatesReport(
         **common(facts, findings),
@@ -58,16 +58,16 @@ def certificates_report(facts: ClusterFacts) -> CertificatesReport:
 
 
 def certificate_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield what is wrong with the certificates that were asked for."""
+    """Yield the problems with the certificates in *facts*."""
     yield from _authority(facts)
-    for node, found in _nodes(facts):
-        for one in found.files.value or ():
-            yield from _ends(node, one)
-        yield from _proxy(node, found)
-        if found.signed.value is False:
+    for node, certificates in _nodes(facts):
+        for certificate in certificates.files.value or ():
+            yield from _ends(node, certificate)
+        yield from _proxy(node, certificates)
+        if certificates.signed.value is False:
             message = f"{NODE} on {node.name} is not signed by the cluster CA"
             yield CERTIFICATE_OF_OTHER_AUTHORITY.finding(node.name, message)
-        yield from node_health.unanswered(node, (found.files,))
+        yield from node_health.unanswered(node, (certificates.files,))
 
 
 def _nodes(facts: ClusterFacts) -> Iterator[tuple[NodeFacts, CertificateFacts]]:
@@ -96,22 +96,26 @@ def _row(node: NodeFacts, found: CertificateFacts, one: Certificate) -> Certific
 
 
 def _days(node: NodeFacts, ends: float) -> float:
-    """Return the days until then by the node's own clock: it decides what the node takes for valid."""
+    """Return the days until *ends* by the node's own clock, which decides what the node considers valid."""
     return (ends - (node.machine.value.clock if node.machine.value else 0.0)) / _DAY
 
 
 def _authority(facts: ClusterFacts) -> Iterator[Finding]:
-    """All nodes have the same one: told once. Near its end it is every certificate's finding as well."""
-    seen = [(node, one) for node, found in _nodes(facts) if (one := found.file(AUTHORITY)) and node.machine.value]
-    if seen:
-        days, subject = min((_days(node, one.ends or 0.0), one.subject) for node, one in seen)
+    """Report the expiry of the CA once for the cluster. Shortly before it, :func:`_ends` reports it per node too."""
+    authorities = [
+        (node, authority)
+        for node, found in _nodes(facts)
+        if (authority := found.file(AUTHORITY)) and node.machine.value
+    ]
+    if authorities:
+        days, subject = min((_days(node, authority.ends or 0.0), authority.subject) for node, authority in authorities)
         if days <= _AUTHORITY_DAYS:
             message = f"the cluster CA certificate {_when(days)}"
             yield AUTHORITY_ENDS_SOON.finding(facts.cluster or facts.here or "cluster", message, [subject])
 
 
 def soon_days(path: str) -> int:
-    """Return with how many days left a node's certificate is worth a warning."""
+    """Return the number of days before expiry at which the certificate at *path* gets a warning."""
     return _RENEWED_DAYS if path == NODE else _SOON_DAYS
 
 
@@ -120,7 +124,7 @@ _RENEWALS = {
     CUSTOM: "Install a new custom certificate with cluster.cert-set. If the certificate came from ACME, order a new "
     "one instead: `pvefleet -H {subject} cluster.acme-order`",
 }
-"""What renews a certificate, by its path, where it is not the node's own one."""
+"""The fix for an expiring certificate, by path. The node certificate uses the default fix of its finding."""
 
 
 def _ends(node: NodeFacts, one: Certificate) -> Iterator[Finding]:
@@ -135,21 +139,23 @@ def _ends(node: NodeFacts, one: Certificate) -> Iterator[Finding]:
 
 
 def _proxy(node: NodeFacts, found: CertificateFacts) -> Iterator[Finding]:
-    meant, served = found.meant, found.served.value
+    expected, served = found.meant, found.served.value
     if is_starved(node, found.served) or found.served.kind is ProblemKind.NOT_READ:
         yield from node_health.unanswered(node, (found.served,))
         return
-    if meant is None:
+    if expected is None:
         return
     if served is None:
-        said = found.served.problem.message if found.served.problem else ""
+        reason = found.served.problem.message if found.served.problem else ""
         timed_out = found.served.kind is ProblemKind.TIMED_OUT
         fault = "timed out when asked for its certificate" if timed_out else "does not serve a certificate"
-        yield NO_CERTIFICATE_SERVED.finding(node.name, f"pveproxy on {node.name} {fault}", [said])
-    elif served.fingerprint != meant.fingerprint:
-        both = {"served": served, "file": meant}
-        message = f"pveproxy on {node.name} serves a different certificate than {meant.path}"
-        evidence = [f"{what}: {one.fingerprint[:23]}…, {one.subject}" for what, one in both.items()]
+        yield NO_CERTIFICATE_SERVED.finding(node.name, f"pveproxy on {node.name} {fault}", [reason])
+    elif served.fingerprint != expected.fingerprint:
+        both = {"served": served, "file": expected}
+        message = f"pveproxy on {node.name} serves a different certificate than {expected.path}"
+        evidence = [
+            f"{label}: {certificate.fingerprint[:23]}…, {certificate.subject}" for label, certificate in both.items()
+        ]
         yield OTHER_CERTIFICATE_SERVED.finding(node.name, message, evidence)
 
 
@@ -158,22 +164,22 @@ def _when(days: float) -> str:
 
 
 def fingerprint(facts: ClusterFacts, node: str, path: str) -> str | None:
-    """Return the fingerprint of a node's file, "" where there is none, None where that was not seen."""
-    found = _of(facts, node)
-    if found is None or found.files.value is None:
+    """Return the fingerprint of the certificate at *path* on *node*: "" if it is missing, None if it was not read."""
+    certificates = _of(facts, node)
+    if certificates is None or certificates.files.value is None:
         return None
-    one = found.file(path)
-    return one.fingerprint if one else ""
+    certificate = certificates.file(path)
+    return certificate.fingerprint if certificate else ""
 
 
 def may_sign(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Does the cluster's authority last long enough to sign?"""
-    found = _of(facts, node)
-    one = found.file(AUTHORITY) if found else None
-    machine = next((seen.machine.value for seen in facts.nodes if seen.name == node), None)
-    if one is None or one.ends is None or machine is None:
+    """Check that the cluster CA is valid for long enough to sign certificates."""
+    certificates = _of(facts, node)
+    authority = certificates.file(AUTHORITY) if certificates else None
+    machine = next((node_facts.machine.value for node_facts in facts.nodes if node_facts.name == node), None)
+    if authority is None or authority.ends is None or machine is None:
         return unmet(f"{AUTHORITY} could not be read on {node}")
-    if one.ends - machine.clock < _SIGNING_DAYS * _DAY:
+    if authority.ends - machine.clock < _SIGNING_DAYS * _DAY:
         return unmet(
             f"the cluster CA cannot sign certificates with less than {_SIGNING_DAYS} days of validity left; "
             f"create a new CA: {PROGRAM} cluster.renew-certs --authority"
@@ -182,42 +188,42 @@ def may_sign(facts: ClusterFacts, *, node: str) -> Verdict:
 
 
 def another(facts: ClusterFacts, *, node: str, path: str, since: str) -> Verdict:
-    """Has a node another certificate at *path* than the one with the fingerprint *since*?"""
-    now = fingerprint(facts, node, path)
-    if not now:
-        return unmet(f"{path} on {node} {'could not be read' if now is None else 'is missing'}")
-    return unmet(f"{path} on {node} is still the old certificate") if now == since else MET
+    """Check that the certificate at *path* on *node* exists and no longer has the fingerprint *since*."""
+    current = fingerprint(facts, node, path)
+    if not current:
+        return unmet(f"{path} on {node} {'could not be read' if current is None else 'is missing'}")
+    return unmet(f"{path} on {node} is still the old certificate") if current == since else MET
 
 
 def holds(facts: ClusterFacts, *, node: str, wanted: str) -> Verdict:
-    """Has a node the custom certificate with that fingerprint; or none, where it is empty?"""
-    now = fingerprint(facts, node, CUSTOM)
-    if now is None:
+    """Check that the custom certificate of *node* has the fingerprint *wanted*, or is absent if *wanted* is empty."""
+    current = fingerprint(facts, node, CUSTOM)
+    if current is None:
         return unmet(f"{CUSTOM} on {node} could not be read")
-    if now == wanted:
+    if current == wanted:
         return MET
-    problem = "is missing" if not now else "is not the expected certificate" if wanted else "still exists"
+    problem = "is missing" if not current else "is not the expected certificate" if wanted else "still exists"
     return unmet(f"{CUSTOM} on {node} {problem}")
 
 
 def signed(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Is a node's own certificate signed by the authority that the cluster has now?"""
-    found = _of(facts, node)
-    if found is None or found.signed.value is None:
+    """Check that the node certificate of *node* is signed by the current cluster CA."""
+    certificates = _of(facts, node)
+    if certificates is None or certificates.signed.value is None:
         return unmet(f"{NODE} on {node} could not be read")
-    return MET if found.signed.value else unmet(f"{NODE} on {node} is not signed by the cluster CA")
+    return MET if certificates.signed.value else unmet(f"{NODE} on {node} is not signed by the cluster CA")
 
 
 def proxy_serves(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Does pveproxy show the certificate that it is meant to?"""
-    found = _of(facts, node)
-    meant, served = (found.meant, found.served.value) if found else (None, None)
-    if meant is None or served is None:
+    """Check that pveproxy on *node* serves the expected certificate."""
+    certificates = _of(facts, node)
+    expected, served = (certificates.meant, certificates.served.value) if certificates else (None, None)
+    if expected is None or served is None:
         return unmet(f"pveproxy on {node} does not serve a certificate")
-    if meant.fingerprint != served.fingerprint:
-        return unmet(f"pveproxy on {node} still serves a different certificate than {meant.path}")
+    if expected.fingerprint != served.fingerprint:
+        return unmet(f"pveproxy on {node} still serves a different certificate than {expected.path}")
     return MET
 
 
 def _of(facts: ClusterFacts, node: str) -> CertificateFacts | None:
-    return next((seen.certificates for seen in facts.nodes if seen.name == node), None)
+    return next((node_facts.certificates for node_facts in facts.nodes if node_facts.name == node), None)

@@ -1,4 +1,4 @@
-"""Command lines about certificates: what they mean, and what is wrong with the files that they name."""
+"""Build the certificate procedures from command line arguments, and validate the files that the arguments name."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _MOST_DOMAINS = 6
 
 
 def renew(fleet: Fleet, *, authority: bool) -> RenewCertificates:
-    """Return the renewal that is meant; a new authority takes all nodes."""
+    """Return the procedure of ``cluster.renew-certs``. A new CA always applies to all nodes."""
     if authority and fleet.named:
         raise UsageError(
             "cannot use --authority with -H: a new CA replaces the certificates of all nodes", hint="omit -H"
@@ -37,78 +37,78 @@ def renew(fleet: Fleet, *, authority: bool) -> RenewCertificates:
 
 
 def set_certificate(fleet: Fleet, certificate: str, key: str) -> SetCertificate:
-    """Return the change that is meant, for the one target.
+    """Return the procedure of ``cluster.cert-set`` for the single target node.
 
     Args:
-        certificate: a file with the certificate, and those behind it.
-        key: the file with its private key.
+        certificate: a file with the certificate, followed by its chain.
+        key: the file with the certificate's private key.
     """
     (target,) = fleet.targets
-    # A key that stands in the same file is not taken along.
+    # Extract only the certificates, in case the file also contains the private key.
     blocks = _CERTIFICATE.findall(_existing(certificate).read_text(encoding="utf-8", errors="replace"))
     try:
-        found = jcbridge.read("x509-cert", "".join(blocks))[0]["tbs_certificate"]
+        fields = jcbridge.read("x509-cert", "".join(blocks))[0]["tbs_certificate"]
         fingerprint = hashlib.sha256(ssl.PEM_cert_to_DER_cert(blocks[0])).hexdigest().upper()
     except (ParseError, ValueError) as error:
         raise UsageError(f"{certificate} does not contain a valid PEM certificate") from error
-    ends = float(found["validity"]["not_after"])
-    if ends < fleet.environment.clock():
+    expires = float(fields["validity"]["not_after"])
+    if expires < fleet.environment.clock():
         raise UsageError(f"the certificate in {certificate} has expired")
     names = [
         name
-        for one in found.get("extensions") or ()
-        if one["extn_id"] == "subject_alt_name"
-        for name in one["extn_value"]
+        for extension in fields.get("extensions") or ()
+        if extension["extn_id"] == "subject_alt_name"
+        for name in extension["extn_value"]
     ]
     subjects = ", ".join(map(str, names)) or "an unnamed host"
     return SetCertificate(
         node=target.name,
         chain="".join(blocks),
         fingerprint=":".join(re.findall("..", fingerprint)),
-        about=f"{subjects} (valid until {datetime.fromtimestamp(ends, UTC):%Y-%m-%d})",
+        about=f"{subjects} (valid until {datetime.fromtimestamp(expires, UTC):%Y-%m-%d})",
         key=str(_existing(key)),
     )
 
 
 def register(contact: str, *, directory: str, account: str, eab: str) -> Register:
-    """Return the registration that is meant.
+    """Return the procedure of ``cluster.acme-register``.
 
     Args:
-        contact: a mail address.
-        directory: ``staging``, ``production``, or the address of another authority's directory.
-        account: its name; empty for the usual one.
-        eab: a file with the key id and key that some authorities ask for, or empty.
+        contact: an email address.
+        directory: ``staging``, ``production``, or the directory URL of another CA.
+        account: the account name; empty for the default name.
+        eab: a file with the key ID and key for external account binding, which some CAs require; otherwise empty.
     """
-    where = _DIRECTORIES.get(directory, directory)
-    if not where.startswith("https://"):
+    url = _DIRECTORIES.get(directory, directory)
+    if not url.startswith("https://"):
         raise UsageError(f"invalid --directory {directory!r}: expected staging, production or an https:// URL")
     if "@" not in contact:
         raise UsageError(f"{contact!r} is not a valid email address")
-    name = _named("--account", account or _ACCOUNTS.get(where, "default"))
-    return Register(account=name, contact=contact, directory=where, eab=str(_existing(eab)) if eab else "")
+    name = _named("--account", account or _ACCOUNTS.get(url, "default"))
+    return Register(account=name, contact=contact, directory=url, eab=str(_existing(eab)) if eab else "")
 
 
 def plugin(name: str, *, api: str, data: str, delay: str) -> AddPlugin:
-    """Return the plugin that is meant."""
+    """Return the procedure of ``cluster.acme-plugin``."""
     if not delay.isdecimal():
         raise UsageError(f"invalid --delay {delay!r}: expected a whole number of seconds")
     return AddPlugin(plugin=_named("plugin name", name), api=api, data=str(_existing(data)), delay=int(delay))
 
 
 def order(fleet: Fleet, domains: Sequence[str], account: str) -> Order:
-    """Return the order that is meant, for the one target.
+    """Return the procedure of ``cluster.acme-order`` for the single target node.
 
     Args:
-        domains: ``NAME`` or ``NAME=PLUGIN`` each; none: what the node is set to.
-        account: empty: what the node is set to.
+        domains: each as ``NAME`` or ``NAME=PLUGIN``; empty keeps the node's configured domains.
+        account: the ACME account; empty keeps the node's configured account.
     """
     (target,) = fleet.targets
     wanted = {}
-    for one in domains:
-        name, _, by = one.partition("=")
+    for argument in domains:
+        name, _, plugin_name = argument.partition("=")
         if not _DOMAIN.fullmatch(name):
-            raise UsageError(f"invalid --domain {one}: {name!r} is not a valid domain name")
-        wanted[name.lower()] = _named("plugin name", by or STANDALONE)
+            raise UsageError(f"invalid --domain {argument}: {name!r} is not a valid domain name")
+        wanted[name.lower()] = _named("plugin name", plugin_name or STANDALONE)
     if len(wanted) > _MOST_DOMAINS:
         raise UsageError(
             f"Proxmox VE supports at most {_MOST_DOMAINS} ACME domains per node, but {len(wanted)} were given"
@@ -123,7 +123,7 @@ def _named(what: str, name: str) -> str:
 
 
 def _existing(path: str) -> Path:
-    found = typed_path(path).absolute()
-    if not found.exists():
+    absolute = typed_path(path).absolute()
+    if not absolute.exists():
         raise UsageError(f"file not found: {path}")
-    return found
+    return absolute

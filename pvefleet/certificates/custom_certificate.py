@@ -1,7 +1,7 @@
-"""``cluster.cert-set`` and ``cluster.cert-delete``: a certificate of one's own that pveproxy serves, and back again.
+"""``cluster.cert-set`` and ``cluster.cert-delete``: install or remove a custom certificate for pveproxy.
 
-The private key goes to the node through a pipe, is proven to be the certificate's, which ``pvenode`` does not do, and
-is in a file of a memory file system for as long as ``pvenode`` reads it.
+The private key is piped to the node, into a file on tmpfs that exists only while ``pvenode`` reads it. The script
+checks that the key matches the certificate, because ``pvenode`` does not.
 """
 
 from __future__ import annotations
@@ -60,21 +60,21 @@ exit {REFUSED}
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """The fingerprint of the custom certificate that is there; empty for none."""
+    """The fingerprint of the current custom certificate; empty if there is none."""
 
     before: str
 
 
 def fingerprint_now(facts: ClusterFacts, node: str) -> str:
-    """Return the fingerprint of a node's custom certificate, empty for none; refuse where that was not read."""
-    found = checks.fingerprint(facts, node, CUSTOM)
-    if found is None:
+    """Return the fingerprint of the custom certificate of *node*, or "" if it has none. Refuse if it was not read."""
+    fingerprint = checks.fingerprint(facts, node, CUSTOM)
+    if fingerprint is None:
         raise Refused(f"the certificates of {node} could not be read")
-    return found
+    return fingerprint
 
 
 def put_back(node: str, before: str) -> Step:
-    """Return the step that brings back the custom certificate that was there, out of the node's backup, or none."""
+    """Return the step that restores the custom certificate *before* from the node's backup; empty removes it."""
     command = Command(
         node,
         ("/bin/sh", "-c", _PUT_BACK, "pvefleet-certificate", before),
@@ -86,7 +86,7 @@ def put_back(node: str, before: str) -> Step:
 
 
 def _serve(step: str, title: str, command: Command, *, wanted: str, undo: Step | None = None) -> Step:
-    """Return a step that changes what a node's pveproxy serves: the custom certificate *wanted*, or empty: its own."""
+    """Return a step that makes pveproxy serve the custom certificate *wanted*, or the node certificate if empty."""
     node = command.node
     return Step(
         id=step,
@@ -103,13 +103,13 @@ def _serve(step: str, title: str, command: Command, *, wanted: str, undo: Step |
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetCertificate(Procedure[Premise]):
-    """Let a node's pveproxy serve a certificate of one's own.
+    """Install a custom certificate on a node, and make its pveproxy serve the certificate.
 
     Attributes:
-        chain: the certificate and those behind it, as PEM.
-        fingerprint: of the certificate.
-        about: whom it is for, and until when.
-        key: the file with its private key, on the workstation.
+        chain: the certificate followed by its chain, as PEM.
+        fingerprint: the certificate's fingerprint.
+        about: the certificate's names and expiry date, for display.
+        key: the file on the workstation with the private key.
     """
 
     name: ClassVar[str] = "cluster.cert-set"
@@ -126,29 +126,24 @@ class SetCertificate(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"install the custom certificate for {self.about} on {self.node}"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} cluster.certs"
 
     @property
     def secret_files(self) -> Mapping[str, str]:
-        """The secret that a command needs, and the file it is in."""
         return {_KEY: self.key}
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
-        """Yield nothing: what has to hold is a gate."""
+        """Yield no findings: all preconditions are gates."""
         yield from ()
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return what is there now."""
         return Premise(fingerprint_now(facts, self.node))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield one lane."""
         command = Command(
             self.node,
             ("/bin/sh", "-c", _SET, "pvefleet-certificate", self.chain),
@@ -164,7 +159,7 @@ class SetCertificate(Procedure[Premise]):
 
 @dataclass(frozen=True, slots=True)
 class DeleteCertificate(Procedure[Premise]):
-    """Let a node's pveproxy serve the node's own certificate again."""
+    """Remove a node's custom certificate, so that its pveproxy serves the node certificate again."""
 
     name: ClassVar[str] = "cluster.cert-delete"
     reads: ClassVar[frozenset[Section]] = _READS
@@ -176,27 +171,23 @@ class DeleteCertificate(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"remove the custom certificate from {self.node}"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} cluster.certs"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
-        """Yield nothing: what has to hold is a gate."""
+        """Yield no findings: all preconditions are gates."""
         yield from ()
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return what is there now."""
         before = fingerprint_now(facts, self.node)
         if not before:
             raise NothingToDo(f"{self.node} has no custom certificate")
         return Premise(before)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield one lane."""
         command = Command(self.node, ("pvenode", "cert", "delete", "1"), _SECONDS)
         title = f"remove the custom certificate from {self.node}, so that pveproxy serves the node certificate"
         undo = put_back(self.node, premise.before)

@@ -1,7 +1,7 @@
-"""``cluster.renew-certs``: new certificates of the cluster's authority, one node after another; or a new authority.
+"""``cluster.renew-certs``: renew the node certificates one node at a time, optionally with a new cluster CA.
 
-Proxmox VE renews them by itself two weeks before their end. This is for when that did not happen, for names that have
-changed, and for the authority, which it never renews.
+Proxmox VE renews node certificates automatically two weeks before they expire. This command is for when that failed,
+for changed host names, and for the CA, which Proxmox VE never renews.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 
 _ISSUE_SECONDS = 90.0
-"""It waits for up to 80 s for a quorate /etc/pve."""
+"""``pvecm updatecerts`` waits up to 80 s for /etc/pve to become quorate."""
 _RELOAD_SECONDS = 60.0
 _WITHIN = 20.0
 _KEY = "/etc/pve/priv/pve-root-ca.key"
@@ -31,10 +31,10 @@ _KEY = "/etc/pve/priv/pve-root-ca.key"
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """Fingerprints of the certificates that are there; empty for none.
+    """The fingerprints of the current certificates; empty for a missing certificate.
 
     Attributes:
-        before: of each node's own one, in the order in which they are renewed.
+        before: the fingerprint of each node certificate, by node, in the order of renewal.
     """
 
     before: Mapping[str, str]
@@ -43,11 +43,11 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class RenewCertificates(Procedure[Premise]):
-    """Renew the nodes' own certificates, and prove by what each pveproxy serves that they are in use.
+    """Renew the node certificates, and verify that each pveproxy serves the expected certificate.
 
     Attributes:
-        nodes: names in hosts.toml; empty for all of the cluster.
-        authority: begin with a new authority?
+        nodes: names in hosts.toml; empty for all nodes of the cluster.
+        authority: whether to create a new CA first.
     """
 
     name: ClassVar[str] = "cluster.renew-certs"
@@ -62,43 +62,39 @@ class RenewCertificates(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"renew the certificate of {', '.join(self.nodes) or 'every node'}"
 
     def summary_of(self, premise: Premise) -> str:
-        """Return the same with what the plan knows."""
         return f"renew the certificate of {named(tuple(premise.before), 'node')}"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} cluster.certs"
 
     @property
     def afterwards(self) -> tuple[str, ...]:
-        """Return what is to be done once it is through."""
         return ("Update the fingerprint on backup servers and API clients that pin the old certificate.",)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
-        """Yield nothing: what has to hold is a gate."""
+        """Yield no findings: all preconditions are gates."""
         yield from ()
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return the certificates that are there; refuse for a node that is in no cluster yet."""
-        there = tuple(node.name for node in facts.nodes)
-        order = self.nodes or there
+        """Return the current fingerprints. Refuse a node that has not joined the cluster yet."""
+        members = tuple(node.name for node in facts.nodes)
+        order = self.nodes or members
         before = {}
         for name in order:
-            if name not in there:
+            if name not in members:
                 raise Refused(f"{name} is not in the cluster yet; the node receives its certificate when it joins")
-            found = checks.fingerprint(facts, name, NODE)
-            if found is None:
+            fingerprint = checks.fingerprint(facts, name, NODE)
+            if fingerprint is None:
                 raise Refused(f"the certificates of {name} could not be read")
-            before[name] = found
+            before[name] = fingerprint
         return Premise(before, checks.fingerprint(facts, order[0], AUTHORITY) or "")
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield one lane: one node at a time."""
+        """Yield a single lane, so that the nodes are renewed one at a time."""
         steps = [self._node(name, since, premise) for name, since in premise.before.items()]
         yield Lane((self._authority(premise), *steps) if self.authority else tuple(steps))
 

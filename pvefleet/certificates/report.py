@@ -1,4 +1,4 @@
-"""Reports of ``cluster.certs`` and ``cluster.acme-status``: what table and JSON render."""
+"""The reports of ``cluster.certs`` and ``cluster.acme-status``."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from pvefleet.facts.acme import Plugin
 
 @dataclass(frozen=True, slots=True)
 class AccountRow:
-    """One account.
+    """One ACME account.
 
     Attributes:
-        name: how nodes name it.
-        directory: where it is registered.
-        staging: is it for trying only?
+        name: the name by which nodes refer to the account.
+        directory: the directory URL of the CA with which the account is registered.
+        staging: whether the account is for testing only.
     """
 
     name: str
@@ -25,15 +25,15 @@ class AccountRow:
 
 @dataclass(frozen=True, slots=True)
 class OrderRow:
-    """What one node orders.
+    """The ACME configuration and last order of one node.
 
     Attributes:
-        node: the node.
-        account: with which account; empty where it orders nothing.
-        domains: for what: each domain with its plugin.
-        issuer: who has signed the certificate it has in place of its own; empty without one.
-        days_left: until that one ends; None without one.
-        ended: how its last order ended; empty where it has none.
+        node: the node's name.
+        account: the account that the node orders with; empty if the node has no ACME domains.
+        domains: each domain with its plugin.
+        issuer: the issuer of the node's custom certificate; empty if it has none.
+        days_left: days until the custom certificate expires; None if the node has none.
+        ended: the final status of the node's last order; empty if there was no order.
     """
 
     node: str
@@ -46,10 +46,10 @@ class OrderRow:
 
 @dataclass(frozen=True, slots=True)
 class AcmeReport(ClusterReport):
-    """The whole of ``cluster.acme-status``.
+    """The report of ``cluster.acme-status``.
 
     Attributes:
-        accounts, plugins: the cluster's.
+        accounts, plugins: the cluster-wide ACME accounts and plugins.
         nodes: one row per node that was read.
     """
 
@@ -65,15 +65,15 @@ class CertificateRow:
     """One certificate.
 
     Attributes:
-        node: whose it is; empty for the cluster's authority.
-        path: its file.
-        served: does the node's pveproxy serve it? None where that was not seen.
-        subject: whom it is for.
-        issuer: who has signed it.
-        names: the names and addresses that it is valid for.
-        ends: the end of its validity, UTC ISO 8601 text.
-        days_left: until then, by the node's own clock; negative where it has ended.
-        fingerprint: SHA-256.
+        node: the node that has the certificate; empty for the cluster CA.
+        path: the certificate's file.
+        served: whether the node's pveproxy serves the certificate; None if that is unknown.
+        subject: the certificate's subject.
+        issuer: the certificate's issuer.
+        names: the names and addresses that the certificate is valid for.
+        ends: the expiry time, as UTC ISO 8601 text.
+        days_left: days until expiry, by the node's own clock; negative if the certificate has expired.
+        fingerprint: the SHA-256 fingerprint.
     """
 
     node: str
@@ -89,11 +89,11 @@ class CertificateRow:
 
 @dataclass(frozen=True, slots=True)
 class ApiRow:
-    """What one node's pveproxy shows to whoever connects.
+    """The certificate that one node's pveproxy presents to clients.
 
     Attributes:
-        node: the node.
-        fingerprint: what ``pvecm add NODE --fingerprint`` takes; empty where nothing answers, or was not seen.
+        node: the node's name.
+        fingerprint: the value for ``pvecm add NODE --fingerprint``; empty if pveproxy did not respond or was not read.
     """
 
     node: str
@@ -102,12 +102,12 @@ class ApiRow:
 
 @dataclass(frozen=True, slots=True)
 class CertificatesReport(ClusterReport):
-    """The whole of ``cluster.certs``.
+    """The report of ``cluster.certs``.
 
     Attributes:
-        authority: the cluster's own; None where it was not seen.
-        certificates: the nodes' ones.
-        api: what each pveproxy serves.
+        authority: the cluster CA certificate; None if it was not read.
+        certificates: the certificates of the nodes.
+        api: the certificate that each node's pveproxy serves.
     """
 
     about = "certificates"

@@ -1,4 +1,4 @@
-"""``cluster.certs`` and ``cluster.acme-status`` as text."""
+"""Print the reports of ``cluster.certs`` and ``cluster.acme-status`` as text."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from pvefleet.views.words import count
 
 _COMMON_NAME = re.compile(r"(?:^|,)CN=((?:\\.|[^,\\])*)")
 _EVERYWHERE = frozenset({"127.0.0.1", "::1", "0:0:0:0:0:0:0:1", "localhost"})
-"""Names that every node's own certificate has."""
+"""Alternative names that every node certificate has."""
 _NOTHING: Cell = ("-", "unseen")
 _SERVED: dict[bool | None, Cell] = {True: ("yes", "good"), False: ("no", "unseen"), None: ("?", "unseen")}
 
 
 def print_certificates(report: CertificatesReport, console: Console) -> None:
-    """Print the authority, a line per certificate, the fingerprints, and the findings."""
+    """Print the CA, a line per certificate, the fingerprints, and the findings."""
     print_heading(report, [("Cluster CA", _authority(report.authority))], console)
     if report.certificates:
         console.print()
@@ -35,7 +35,7 @@ def print_certificates(report: CertificatesReport, console: Console) -> None:
         console.print()
         console.print(Text("Fingerprints for a join (pvecm add --fingerprint)", "title"))
         for row in shown:
-            # Never cut: it is there to be copied.
+            # Never truncate the fingerprint: the operator needs to copy it.
             console.print(Text(f"{row.node}  {row.fingerprint}"), soft_wrap=True)
     console.print()
     print_wrong(report, console)
@@ -51,22 +51,22 @@ def _row(row: CertificateRow, authority: CertificateRow | None) -> list[Cell]:
     style = "bad" if row.days_left <= NOW_DAYS else "warn" if row.days_left <= soon_days(row.path) else "good"
     name = row.path.rpartition("/")[2]
     days, subject = (str(row.days_left), style), common_name(row.subject)
-    others = [one for one in row.names if one not in _EVERYWHERE and one != subject]
+    alt_names = [alt_name for alt_name in row.names if alt_name not in _EVERYWHERE and alt_name != subject]
     issuer = "cluster CA" if authority and row.issuer == authority.subject else common_name(row.issuer)
-    return [row.node, name, _SERVED[row.served], days, subject, issuer, " ".join(others)]
+    return [row.node, name, _SERVED[row.served], days, subject, issuer, " ".join(alt_names)]
 
 
 def common_name(distinguished: str) -> str:
-    """Return the common name of a subject or issuer as RFC 2253 writes it, or all of it where it has none."""
-    found = _COMMON_NAME.search(distinguished)
-    return re.sub(r"\\(.)", r"\1", found[1]) if found else distinguished
+    """Return the common name of a distinguished name in RFC 2253 format, or the full name if it has no CN."""
+    match = _COMMON_NAME.search(distinguished)
+    return re.sub(r"\\(.)", r"\1", match[1]) if match else distinguished
 
 
 def print_acme(report: AcmeReport, console: Console) -> None:
     """Print the accounts, the plugins, a line per node, and the findings."""
     lines = [("Account", _account(row)) for row in report.accounts]
     lines = lines or [("Account", Text(f"none; to register one: {PROGRAM} cluster.acme-register MAIL", "unseen"))]
-    plugins = ", ".join(f"{one.name} ({one.api or one.kind})" for one in report.plugins)
+    plugins = ", ".join(f"{plugin.name} ({plugin.api or plugin.kind})" for plugin in report.plugins)
     print_heading(report, [*lines, ("Plugins", Text(plugins or "?"))], console)
     if report.nodes:
         console.print()

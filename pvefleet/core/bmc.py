@@ -1,4 +1,4 @@
-"""A node's management controller (BMC): what it says of the machine's power, and the little that is asked of it."""
+"""The interface to a node's baseboard management controller (BMC): read the power state, power off and power on."""
 
 from __future__ import annotations
 
@@ -10,24 +10,24 @@ from pvefleet.core.errors import ExitCode, NodeError
 
 
 class Power(StrEnum):
-    """What a BMC says of its machine."""
+    """The power state that a BMC reports."""
 
     ON = "on"
-    """Running, or on its way up or down: not off."""
+    """Running, starting or shutting down."""
     OFF = "off"
     UNKNOWN = "unknown"
-    """It did not answer, or said something that is neither."""
+    """The BMC did not respond, or reported a state that is neither on nor off."""
 
 
 @dataclass(frozen=True, slots=True)
 class BmcMachine:
-    """Which machine a BMC says it belongs to; what it does not tell is empty.
+    """The server that a BMC reports it belongs to. Values that the BMC does not report are empty.
 
     Attributes:
-        host_name: the name that the machine's system gave it.
-        model: maker and model.
+        host_name: the host name that the server's operating system gave the BMC.
+        model: manufacturer and model.
         serial: serial number.
-        uuid: what ``dmidecode -s system-uuid`` prints on the machine.
+        uuid: the output of ``dmidecode -s system-uuid`` on the server.
     """
 
     host_name: str = ""
@@ -38,13 +38,13 @@ class BmcMachine:
 
 @dataclass(frozen=True, slots=True)
 class PowerReading:
-    """One answer of a BMC.
+    """One reading of the power state from a BMC.
 
     Attributes:
-        at: when it came, in seconds by the reader's own clock; two readings are compared by it alone.
-        power: what it said.
-        why: where that comes from, or why nothing is known, in one line.
-        machine: whose BMC it is by its own word; None where it does not tell.
+        at: time of the reading, in seconds by the reader's clock. Readings are compared by this value only.
+        power: the reported power state.
+        why: one line with the source of the state, or the reason why it is unknown.
+        machine: the server that the BMC reports it belongs to; None if it reports none.
     """
 
     at: float
@@ -54,13 +54,13 @@ class PowerReading:
 
 
 class BmcError(NodeError):
-    """A BMC did not do what it was asked: unreachable, not the pinned one, refused our login, not understood."""
+    """A BMC request failed: the BMC is unreachable, is not the pinned one, rejected the login or is not understood."""
 
     exit_code = ExitCode.NO_NODE_READ
 
 
 class Bmc(Protocol):
-    """One node's BMC. Nothing is connected before the first question."""
+    """One node's BMC. No connection is opened before the first request."""
 
     @property
     def node(self) -> str:
@@ -68,18 +68,18 @@ class Bmc(Protocol):
 
     @property
     def where(self) -> str:
-        """Protocol, address and machine, for the operator: ``redfish 10.0.9.11:443``."""
+        """Protocol, address and system, for display: ``redfish 10.0.9.11:443``."""
 
     def status(self) -> PowerReading:
-        """Ask for the power: ``UNKNOWN`` where it says neither on nor off, BmcError where it does not answer."""
+        """Read the power state: ``UNKNOWN`` if it is neither on nor off. Raise BmcError if there is no response."""
 
     def off(self) -> None:
-        """Cut the machine's power at once. Returning proves nothing: read the status until it is off.
+        """Cut the server's power immediately. A normal return proves nothing: poll :meth:`status` until it is off.
 
         Raises:
-            BmcError: the order was not given, or was refused.
-            OutcomeUnknown: it was given and no answer came.
+            BmcError: the request was not sent, or was rejected.
+            OutcomeUnknown: the request was sent, but no response arrived.
         """
 
     def on(self) -> None:
-        """Switch the machine on; as with :meth:`off`, returning proves nothing."""
+        """Power the server on. As with :meth:`off`, a normal return proves nothing."""

@@ -1,4 +1,4 @@
-"""The errors of pvefleet, each with its exit code. The command line layer alone turns one into an exit."""
+"""The errors of pvefleet, each with its exit code. Only the command line layer turns an error into an exit."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ _PRECEDENCE = (
 
 
 def worst_exit(codes: list[ExitCode]) -> ExitCode:
-    """Return the code that stands for all *codes*: 1, 22, 21, 20, 13, 11, 5, 4 in this order, else the first or 0."""
+    """Return the worst of *codes*, in the order 1, 22, 21, 20, 13, 11, 5, 4; otherwise the first code, or 0."""
     for code in _PRECEDENCE:
         if code in codes:
             return code
@@ -59,7 +59,7 @@ def worst_exit(codes: list[ExitCode]) -> ExitCode:
 
 
 class PvefleetError(Exception):
-    """Root of all expected errors: one sentence on what is wrong, and a hint what to do next, or none."""
+    """Base class of all expected errors: a one-sentence message, and an optional hint on what to do next."""
 
     exit_code: ExitCode = ExitCode.BUG
 
@@ -70,13 +70,13 @@ class PvefleetError(Exception):
 
 
 class UsageError(PvefleetError):
-    """The command line asks for what cannot be: an unknown name, targets of two clusters, a missing option."""
+    """The command line is invalid: for example an unknown name, targets in two clusters, or a missing option."""
 
     exit_code = ExitCode.USAGE
 
 
 class InventoryError(PvefleetError):
-    """hosts.toml is missing, is not TOML, or holds a key or value that is not allowed."""
+    """hosts.toml is missing, is not valid TOML, or contains a key or value that is not allowed."""
 
     exit_code = ExitCode.USAGE
 
@@ -88,17 +88,17 @@ class Refused(PvefleetError):
 
 
 class SourceUnread(Refused):
-    """A report cannot be made, because a source that it depends on was not read."""
+    """A report cannot be created, because a source that it depends on was not read."""
 
     exit_code = ExitCode.WARNING
 
 
 class NotNow(Refused):
-    """Refused for a reason that passes: another change is under way, or the cluster changed while this one began."""
+    """Refused for a transient reason: another change is in progress, or the cluster changed while this one started."""
 
 
 class NodeUnfit(Refused):
-    """Refused for what one node is or lacks; nothing was changed. Without that node the others can do their part."""
+    """Refused because of one node's state; nothing was changed. The command can proceed without that node."""
 
     def __init__(self, node: str, message: str, *, hint: str = "") -> None:
         super().__init__(message, hint=hint)
@@ -106,67 +106,67 @@ class NodeUnfit(Refused):
 
 
 class Interrupted(PvefleetError):
-    """The operator interrupted a change; the journal says how far it came."""
+    """The operator interrupted a change. The run journal records its progress."""
 
     exit_code = ExitCode.INTERRUPTED
 
 
 class Superseded(PvefleetError):
-    """Another process has taken the run over: this one may do nothing any more."""
+    """Another process has taken over the run, so this process must not act any more."""
 
     exit_code = ExitCode.STOPPED_MIDWAY
 
 
 class Undelivered(PvefleetError):
-    """The result could not be written, or not be shown; what it is about is as it was.
+    """The result could not be written or displayed. The cluster is not affected.
 
-    With the exit code of ``cat`` and ``sort`` on a full disk: whoever reads the result must not take it for whole.
+    The exit code is that of ``cat`` and ``sort`` on a full disk, so that no caller treats the output as complete.
     """
 
     exit_code = ExitCode.BUG
 
 
 class NotUnderstood(PvefleetError):
-    """A native command printed something that its parser does not understand."""
+    """A native command printed output that its parser does not understand."""
 
     exit_code = ExitCode.NOT_UNDERSTOOD
 
 
 class UnreachableReason(StrEnum):
-    """Why a node could not be asked. Nothing reached the node's shell in any of these cases."""
+    """The reason why a node is unreachable. In all of these cases, no command reached the node's shell."""
 
     NAME = "name"
     """The address does not resolve."""
     REFUSED = "refused"
-    """The TCP connection was refused: the machine lives, no sshd listens."""
+    """The TCP connection was refused: the host is up, but no sshd is listening."""
     TIMEOUT = "timeout"
-    """No answer to TCP: dead, cut off, or a packet filter."""
+    """The TCP connection timed out: the host is down, isolated, or behind a packet filter."""
     NO_ROUTE = "no-route"
-    """The network says the machine cannot be reached."""
+    """The network reports that there is no route to the host."""
     NO_BANNER = "no-banner"
-    """TCP connects, but no SSH greeting arrives: frozen, dead behind a forwarder, or overloaded."""
+    """TCP connects, but no SSH banner arrives: the host is frozen, overloaded, or down behind a port forwarder."""
     CLOSED = "closed"
     """The connection was closed before a login was possible."""
     HOST_KEY_UNKNOWN = "host-key-unknown"
     HOST_KEY_CHANGED = "host-key-changed"
     AUTH_REJECTED = "auth-rejected"
-    """The node does not accept the key (with pmxcfs stopped, it cannot: authorized_keys lives in /etc/pve)."""
+    """The node rejects the key. It does so while pmxcfs is stopped, because authorized_keys is in /etc/pve."""
     AUTH_TIMEOUT = "auth-timeout"
-    """The node took too long to judge the key: typical of a hung pmxcfs."""
+    """Authentication timed out, which is typical of a hung pmxcfs."""
     KEY_FILE = "key-file"
-    """The private key on this side is missing, unreadable, not a key, or encrypted without a passphrase."""
+    """The local private key is missing, unreadable, invalid, or encrypted with no passphrase available."""
     GATEWAY = "gateway"
     """The gateway in front of the node failed."""
     NOT_ROOT = "not-root"
-    """Logged in, but not as root: hardly anything that is asked for can be read or done."""
+    """Logged in, but not as root, so almost nothing can be read or changed."""
     NO_SESSION = "no-session"
     """Logged in, but no command channel could be opened."""
     NOT_TRIED = "not-tried"
-    """No login was tried: whether the node lives is looked for in quicker ways."""
+    """No login was attempted, because faster probes check whether the node is alive."""
 
 
 class NodeError(PvefleetError):
-    """Something went wrong between us and one node."""
+    """Base class of errors in the communication with one node."""
 
     def __init__(self, node: str, message: str, *, hint: str = "") -> None:
         super().__init__(message, hint=hint)
@@ -174,7 +174,7 @@ class NodeError(PvefleetError):
 
 
 class Unreachable(NodeError):
-    """The node could not be asked; nothing was run on it. *tried* are addresses: ``host:port [via PEER]``."""
+    """The node is unreachable; nothing was run on it. *tried* lists the addresses as ``host:port [via PEER]``."""
 
     exit_code = ExitCode.NO_NODE_READ
 
@@ -187,7 +187,7 @@ class Unreachable(NodeError):
 
 
 class TimedOut(NodeError):
-    """The command did not end within so many seconds and was stopped on the node."""
+    """The command did not finish within *seconds* and was stopped on the node."""
 
     exit_code = ExitCode.OUTCOME_UNKNOWN
 
@@ -197,7 +197,9 @@ class TimedOut(NodeError):
 
 
 class OutcomeUnknown(NodeError):
-    """The connection was lost after the command had been handed over, or the command was broken off: it may or may not
-    have done its work. Observe again."""
+    """The connection was lost after the command was sent, or the command was aborted.
+
+    The command may or may not have taken effect. Read the facts again to find out.
+    """
 
     exit_code = ExitCode.OUTCOME_UNKNOWN

@@ -1,4 +1,4 @@
-"""Evidence that a node is down: what was looked at, by whom, and how far that proves it."""
+"""Evidence that a node is down: what was probed, from where, and which evidence level the results reach."""
 
 from __future__ import annotations
 
@@ -10,66 +10,66 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 
 HERE = "workstation"
-"""The vantage point that is the machine this runs on; every other one is a node's name."""
+"""The name of the vantage point on which pvefleet runs. All other vantage points have the name of a node."""
 
 
 class Level(StrEnum):
-    """How far it is proven that a node is down."""
+    """The strength of the evidence that a node is down."""
 
     E0 = "E0"
-    """Not at all: a sign of life, or not looked at well enough."""
+    """No evidence: the node shows a sign of life, or was not probed thoroughly enough."""
     E1 = "E1"
-    """Silent on every path from two vantage points. A node that is only cut off is so too: never enough."""
+    """No response on any path from two vantage points. Never sufficient, because an isolated node looks the same."""
     E2 = "E2"
-    """E1, and its watchdog was armed and has had its time: it has reset itself."""
+    """E1, and the node's watchdog was armed and has expired, so the node has reset itself."""
     E3 = "E3"
-    """E1, and an operator states that it is off, and how that is known."""
+    """E1, and an operator states that the node is off, and how they know."""
     E4 = "E4"
-    """E1, and its BMC read off twice."""
+    """E1, and the node's BMC reported power off twice."""
 
     @property
     def rank(self) -> int:
-        """Its place on the ladder, from 0."""
+        """The number of the level, from 0."""
         return int(self.value[1])
 
 
 class Sign(StrEnum):
-    """What one look says."""
+    """The result of one probe."""
 
     ALIVE = "alive"
     SILENT = "silent"
     UNKNOWN = "unknown"
-    """It could not be looked at, or the answer means neither. Counts as not silent."""
+    """The probe could not run, or its result is inconclusive. This does not count as silent."""
 
 
 class Way(StrEnum):
-    """How a node was looked for."""
+    """The method by which a node is probed."""
 
     LOGIN = "login"
     """The SSH login that every command begins with."""
     TCP = "tcp"
-    """A TCP connection, and the greeting that follows: an answer of any kind, a refusal too, is a sign of life."""
+    """A TCP connection and the banner that follows. Any response, even a refusal, is a sign of life."""
     PING = "ping"
     LINK = "link"
-    """The peer's corosync: is the link to the node connected?"""
+    """Whether a peer's corosync reports the link to the node as connected."""
     MEMBER = "member"
-    """The peer's corosync: is the node a member?"""
+    """Whether a peer's corosync lists the node as a member."""
     PMXCFS = "pmxcfs"
-    """The peer's cluster file system: is the node online?"""
+    """Whether a peer's pmxcfs lists the node as online."""
     AGENT = "ha-agent"
-    """The node's HA agent, which writes the time of its last round into the cluster file system."""
+    """The timestamp that the node's LRM writes to the cluster file system in each round."""
 
 
 @dataclass(frozen=True, slots=True)
 class Look:
-    """One thing that was looked at.
+    """One probe of a node, with its result.
 
     Attributes:
-        vantage: from where: ``workstation``, or a node's name.
-        way: how.
-        place: where to: an address with its port, the number of a link, or empty.
-        sign: what it says.
-        why: what was seen, in one line.
+        vantage: the origin of the probe: ``workstation``, or a node's name.
+        way: the probe method.
+        place: the target: an address with its port, a link number, or empty.
+        sign: the result.
+        why: one line that describes what was observed.
     """
 
     vantage: str
@@ -81,12 +81,12 @@ class Look:
 
 @dataclass(frozen=True, slots=True)
 class Vantage:
-    """A point from which a node was looked for.
+    """A vantage point: a host from which a node was probed.
 
     Attributes:
         name: ``workstation``, or a node's name.
-        paths: everything that has to be silent from there, as way and place.
-        deaf: why its silence says nothing (it hears nobody else either); empty where it does.
+        paths: all paths that must be silent from this host, each as probe method and target.
+        deaf: the reason why silence proves nothing here (the host reaches no other node either); otherwise empty.
     """
 
     name: str
@@ -96,15 +96,15 @@ class Vantage:
 
 @dataclass(frozen=True, slots=True)
 class Fencing:
-    """What one peer knows of the node's watchdog. Every age is by that peer's own clock; None is unknown.
+    """One peer's information about the node's watchdog. Ages are by that peer's clock; None means unknown.
 
     Attributes:
-        state, mode: the last words of the node's HA agent (``lrm_status``).
-        disarmed: is HA disarmed, or on its way there?
-        powerless: seconds for which the node cannot have had quorum, not even with everybody whom no peer vouches for;
-            0 where it may have it now. Every peer's view has the same: they answer it together.
-        reported: seconds since the agent's last round, by the agent's own clock: it can only speak against the node
-            being down.
+        state, mode: the last values that the node's LRM wrote to ``lrm_status``.
+        disarmed: whether HA is disarmed or being disarmed.
+        powerless: seconds for which the node cannot have had quorum, even together with all nodes that no peer can
+            account for; 0 if it may have quorum now. The value is computed from all peers, and is the same for each.
+        reported: seconds since the LRM's last round, by the LRM's own clock. It can therefore only count as evidence
+            that the node is alive.
     """
 
     peer: str
@@ -117,7 +117,7 @@ class Fencing:
 
 @dataclass(frozen=True, slots=True)
 class OperatorStatement:
-    """What an operator states: the text has to be exactly ``NODE is off``, the reason says how that is known."""
+    """An operator's statement. The text must be exactly ``NODE is off``; the reason explains how that is known."""
 
     text: str
     reason: str
@@ -125,11 +125,11 @@ class OperatorStatement:
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """Everything that was looked at for one node.
+    """All observations about one node.
 
     Attributes:
-        power: in order; empty where it has no BMC, or nobody asked.
-        survivor: the node that we stand on, if it has nobody left: then there is no second vantage point to be had.
+        power: the BMC readings in order; empty if the node has no BMC, or the BMC was not queried.
+        survivor: the node on which pvefleet runs, if it has no peer left. No second vantage point exists in that case.
     """
 
     node: str
@@ -143,13 +143,13 @@ class Evidence:
 
 @dataclass(frozen=True, slots=True)
 class Rung:
-    """One level, and whether it is reached.
+    """The assessment of one evidence level.
 
     Attributes:
-        level: which.
-        holds: is it?
-        why: what decides that, in one line.
-        lines: what was seen, or is missing.
+        level: the evidence level.
+        holds: whether the level is reached.
+        why: one line with the deciding reason.
+        lines: what was observed, or what is missing.
     """
 
     level: Level
@@ -160,16 +160,16 @@ class Rung:
 
 @dataclass(frozen=True, slots=True)
 class Proof:
-    """What the evidence amounts to.
+    """The conclusion from the evidence about one node.
 
     Attributes:
         node: the node's name.
-        alive: is there any sign of life? Then nothing suffices, and nothing can be accepted.
-        level: the highest level that holds.
-        minimum: the level that is asked for.
-        suffices: is the node proven down at that level? Never by E1 alone.
-        rungs: every level from E1 on.
-        findings: why it does not suffice; empty where it does.
+        alive: whether there is any sign of life. If so, no level is sufficient and no risk can be accepted.
+        level: the highest level that is reached.
+        minimum: the required level.
+        suffices: whether the node is confirmed down at the required level. E1 alone is never sufficient.
+        rungs: the assessment of each level from E1 upwards.
+        findings: the reasons why the evidence is insufficient; empty if it is sufficient.
     """
 
     node: str
@@ -186,13 +186,13 @@ class EvidenceReport:
     """The report of ``node.evidence``.
 
     Attributes:
-        cluster: its name.
-        taken_at: when, as UTC ISO 8601 text.
-        proof: the ladder.
-        vantages: from where the node was looked for.
-        looks: everything that was looked at.
-        power: what its BMC said.
-        findings: those of the proof.
+        cluster: the cluster's name.
+        taken_at: the time of the report, as UTC ISO 8601 text.
+        proof: the conclusion, with the assessment of each level.
+        vantages: the hosts from which the node was probed.
+        looks: all probes and their results.
+        power: the readings of the node's BMC.
+        findings: the findings of the proof.
     """
 
     cluster: str
@@ -205,9 +205,9 @@ class EvidenceReport:
 
     @property
     def exit_code(self) -> ExitCode:
-        """0 proven down, 5 alive, 4 silent but not proven, 11 no other node could be asked."""
+        """0 if confirmed down, 5 if alive, 4 if silent but not confirmed down, 11 if no other node was reachable."""
         if self.proof.suffices:
             return ExitCode.OK
         if self.proof.alive:
             return ExitCode.CRITICAL
-        return ExitCode.WARNING if any(one.name != HERE for one in self.vantages) else ExitCode.NO_NODE_READ
+        return ExitCode.WARNING if any(vantage.name != HERE for vantage in self.vantages) else ExitCode.NO_NODE_READ

@@ -1,4 +1,4 @@
-"""Findings: what is wrong, how bad it is, what shows it and what to do about it."""
+"""Findings: a problem with its severity, its evidence and its fix."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from enum import StrEnum
 
 
 class Severity(StrEnum):
-    """How bad a finding is. CRITICAL ends a status with 5, WARNING with 4, INFO changes nothing."""
+    """The severity of a finding. A status exits with 5 for CRITICAL and with 4 for WARNING; INFO has no effect."""
 
     CRITICAL = "critical"
     WARNING = "warning"
@@ -17,16 +17,16 @@ class Severity(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One thing that is not as it should be.
+    """One problem or note.
 
     Attributes:
         code: stable identifier from the catalogue, such as ``QUO-E-0001``; never reused.
-        severity: how bad it is.
-        subject: what it is about: a node, a link (``pve02/link1``), a guest, or the cluster's name.
+        severity: how serious the problem is.
+        subject: the affected node, link (``pve02/link1``) or guest, or the cluster's name.
         message: one sentence for the operator.
-        evidence: what was seen, and where: lines of native output or ``node: value``.
+        evidence: what was observed, and where: lines of native output or ``node: value``.
         fix: what to do next, ending in a command to paste.
-        acceptable: may an operator take this risk by name (``--accept``)?
+        acceptable: whether an operator may accept this risk with ``--accept``.
         commands: the command lines that *fix* contains, in order.
         affected: the guests (as VMIDs) or systemd units that the finding covers, for code that combines findings.
             Most findings leave it empty.
@@ -47,7 +47,7 @@ def fix_parts(fix: str, commands: Sequence[str]) -> list[tuple[str, bool]]:
     """Split *fix* into its prose and its *commands*, for display. Each part is a text and whether it is a command."""
     parts: list[tuple[str, bool]] = []
     rest = fix
-    # Searching backwards keeps a command apart from the same word in the sentence that introduces it.
+    # Search backwards, so that a command is not confused with the same word in the sentence that introduces it.
     for command in reversed(commands):
         before, found, after = rest.rpartition(command)
         if found:

@@ -1,7 +1,7 @@
-"""Which cluster is it? Two may have one name, and nodes of one name too; no two have one authkey.
+"""The identity of a cluster. Two clusters can have the same name and the same node names, but not the same authkey.
 
-Proxmox VE makes the key with the cluster, and every member holds it. Where one side has none yet, or none any more, the
-certificate authority tells them apart: a node has it from its installation, or from the cluster that it joined.
+Proxmox VE generates the authkey when the cluster is created, and every member has it. If one side of a comparison has
+no authkey, the CA certificate is compared instead. A node has that from its installation or from the cluster it joined.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 _SHOWN = 12
-"""So many digits tell one digest from another for a reader."""
+"""The number of hex digits of a digest that are displayed."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterFingerprint:
-    """A cluster, or what one node says of its own, by the SHA-256 in hex of its authkey and certificate authority.
+    """The SHA-256 digests, in hex, of the authkey and CA of a cluster, or of the cluster that one node reports.
 
-    What is missing, or was not read, is empty. There are several authorities where nodes are still to join.
+    Values that are missing or were not read are empty. There are several CAs if some nodes have yet to join.
     """
 
     authkey: str = ""
@@ -27,16 +27,16 @@ class ClusterFingerprint:
 
     @property
     def known(self) -> bool:
-        """Does it tell anything?"""
+        """Whether the fingerprint contains any digest."""
         return bool(self.authkey or self.authorities)
 
     @property
     def text(self) -> str:
-        """One line without a space, which :func:`read_fingerprint` reads."""
+        """The fingerprint as one line without spaces, for :func:`read_fingerprint`."""
         return ":".join((self.authkey, *self.authorities))
 
     def __str__(self) -> str:
-        """Return the beginning of what tells it best, for a reader."""
+        """Return the start of the most specific digest, for display."""
         if self.authkey:
             return f"authkey {self.authkey[:_SHOWN]}"
         return f"CA {self.authorities[0][:_SHOWN]}" if self.authorities else "an unknown fingerprint"
@@ -46,13 +46,13 @@ UNSAID = ClusterFingerprint()
 
 
 def read_fingerprint(text: str) -> ClusterFingerprint:
-    """Return the fingerprint that *text* stands for."""
+    """Parse a fingerprint in the format of :attr:`ClusterFingerprint.text`."""
     authkey, *authorities = text.strip().split(":")
-    return ClusterFingerprint(authkey, tuple(one for one in authorities if one))
+    return ClusterFingerprint(authkey, tuple(authority for authority in authorities if authority))
 
 
 class Whose(StrEnum):
-    """Is it this cluster's?"""
+    """Whether a record, such as a run journal, belongs to this cluster."""
 
     OURS = "ours"
     ANOTHER = "another"
@@ -61,57 +61,59 @@ class Whose(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Judgement:
-    """Whose something is, and why: a clause that begins with *it*; empty where it is this cluster's."""
+    """The cluster that a record belongs to. *why* is a clause about the record; empty if it is this cluster's."""
 
     whose: Whose
     why: str = ""
 
 
 def of_nodes(nodes: Sequence[ClusterFingerprint]) -> ClusterFingerprint:
-    """Return the fingerprint of the cluster that most of *nodes* are in; of several with as many, the first one's."""
-    keys = Counter(one.authkey for one in nodes if one.authkey)
+    """Return the fingerprint of the cluster that most of *nodes* belong to. In a tie, the first one wins."""
+    keys = Counter(node.authkey for node in nodes if node.authkey)
     authkey = keys.most_common(1)[0][0] if keys else ""
-    inside = [one for one in nodes if one.authkey in ("", authkey)]
-    return ClusterFingerprint(authkey, tuple(sorted({name for one in inside for name in one.authorities})))
+    members = [node for node in nodes if node.authkey in ("", authkey)]
+    return ClusterFingerprint(authkey, tuple(sorted({authority for node in members for authority in node.authorities})))
 
 
 def in_another(node: ClusterFingerprint, cluster: ClusterFingerprint) -> bool:
-    """Is a node certainly in another cluster? Only with another key and another authority: one alone may be damaged."""
-    told = node.authkey and cluster.authkey and node.authorities and cluster.authorities
-    return bool(told) and node.authkey != cluster.authkey and not set(node.authorities) & set(cluster.authorities)
+    """Check that *node* is certainly in another cluster: both authkey and CA differ, as one alone may be damaged."""
+    comparable = node.authkey and cluster.authkey and node.authorities and cluster.authorities
+    return bool(comparable) and node.authkey != cluster.authkey and not set(node.authorities) & set(cluster.authorities)
 
 
 def judge(noted: ClusterFingerprint, said: Mapping[str, ClusterFingerprint], about: Collection[str]) -> Judgement:
-    """Return whether what was noted in one cluster belongs to the one that is looked at.
+    """Decide whether a record with the fingerprint *noted* belongs to the cluster that was just read.
 
-    Nodes that are in no cluster count only where it is *about* them: others may be about to join, each with an
-    authority of its own. *said* is what each node says now.
+    *said* has the current fingerprint of each node. A node that is in no cluster counts only if it is in *about*, the
+    nodes that the record concerns. Other such nodes may be about to join, each with its own CA.
     """
     if not noted.known:
         return Judgement(Whose.NOT_KNOWN, "it has no cluster fingerprint")
-    nodes = [one for name, one in said.items() if one.authkey or name in about]
+    nodes = [fingerprint for name, fingerprint in said.items() if fingerprint.authkey or name in about]
     votes = [_alike(noted, node) for node in nodes]
     same, other = votes.count(True), votes.count(False)
     if same > other:
         return Judgement(Whose.OURS)
-    now = of_nodes([node for node, alike in zip(nodes, votes, strict=True) if alike is not True])
+    current = of_nodes([node for node, matches in zip(nodes, votes, strict=True) if matches is not True])
     if other > same:
-        return Judgement(Whose.ANOTHER, f"it belongs to the cluster with {noted}, but this cluster has {now}")
+        return Judgement(Whose.ANOTHER, f"it belongs to the cluster with {noted}, but this cluster has {current}")
     if same:
-        return Judgement(Whose.NOT_KNOWN, f"it belongs to the cluster with {noted}, but half of the nodes have {now}")
-    if noted.authkey and now.authkey:
+        return Judgement(
+            Whose.NOT_KNOWN, f"it belongs to the cluster with {noted}, but half of the nodes have {current}"
+        )
+    if noted.authkey and current.authkey:
         return Judgement(
             Whose.ANOTHER,
-            f"it was started with {noted}, but this cluster has {now} and the same CA: either the authkey was "
+            f"it was started with {noted}, but this cluster has {current} and the same CA: either the authkey was "
             "replaced, or this cluster was re-created from a node of the original cluster",
         )
     return Judgement(Whose.NOT_KNOWN, "the cluster fingerprint could not be read on any node")
 
 
 def _alike(noted: ClusterFingerprint, node: ClusterFingerprint) -> bool | None:
-    """Return whether one node is in the cluster that was noted; None where it does not tell.
+    """Return whether *node* is in the cluster with the fingerprint *noted*; None if that cannot be decided.
 
-    A node with another key and the same authority tells nothing: its key may be damaged, or have been replaced.
+    A different authkey with the same CA is inconclusive: the authkey may be damaged or may have been replaced.
     """
     shared = bool(set(noted.authorities) & set(node.authorities))
     if noted.authkey and node.authkey:

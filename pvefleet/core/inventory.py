@@ -1,4 +1,4 @@
-"""Which machines there are and how to reach them: what hosts.toml says, validated."""
+"""The validated content of hosts.toml: the clusters, their nodes and how to reach them."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from pvefleet.core.evidence import Level
 from pvefleet.core.node_name import same_host
 
 POLL_SECONDS = 0.1
-"""Between two looks of a change that waits, unless the policy wants more."""
+"""Seconds between two polls while a change waits, unless the policy sets a longer interval."""
 SLOW_NODE_SECONDS = 60.0
 """Default cap for the timeouts of the sources on a busy node."""
 MOST_SECONDS = 86400
-"""What a node, or a command there, may be waited for at the very most."""
+"""The upper limit for any timeout of a connection or command."""
 
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """Where a server listens: an IP address or a resolvable name, and a TCP port."""
+    """A server's address: an IP address or a resolvable name, and a TCP port."""
 
     host: str
     port: int
@@ -31,7 +31,7 @@ class Endpoint:
 
     @property
     def is_loopback(self) -> bool:
-        """Is this our very own machine? Then a forwarder or tunnel stands there, not what is meant."""
+        """Whether this is a loopback address. If so, a forwarder or tunnel listens there, not the server itself."""
         if self.host == "localhost":
             return True
         try:
@@ -42,7 +42,7 @@ class Endpoint:
 
 @dataclass(frozen=True, slots=True)
 class GatewayEntry:
-    """A jump host in front of nodes. Its host key is pinned under its name; without an *identity* the agent is used."""
+    """A jump host. Its host key is pinned under its name. Without an *identity*, ssh-agent is used."""
 
     name: str
     endpoint: Endpoint
@@ -52,9 +52,9 @@ class GatewayEntry:
 
 @dataclass(frozen=True, slots=True)
 class PasswordSource:
-    """Where a password comes from. The password itself never stands in hosts.toml.
+    """The source of a password. The password itself is never stored in hosts.toml.
 
-    The value is the variable's name, the file's path, or the program's argv; empty for a question on the terminal.
+    The value is the variable's name, the file's path, or the program's argv. It is empty for a prompt on the terminal.
     """
 
     kind: Literal["env", "file", "command", "prompt"] = "prompt"
@@ -66,9 +66,9 @@ class BmcEntry:
     """A node's baseboard management controller. Its endpoint is never the node's own.
 
     Attributes:
-        cafile: Redfish: the authority that signed its certificate; None takes those of this machine.
-        fingerprint: Redfish: SHA-256 of its certificate in lower-case hex; the certificate then needs no authority.
-        system: Redfish: which of its systems the node is; empty where it has one only.
+        cafile: Redfish only: the CA that signed the BMC's certificate; None uses the local system's trusted CAs.
+        fingerprint: Redfish only: SHA-256 of the BMC's certificate in lower-case hex. No CA is needed if it is set.
+        system: Redfish only: the system of the BMC that is this node; empty if the BMC has only one.
     """
 
     type: Literal["ipmitool", "redfish"]
@@ -85,12 +85,13 @@ class NodeEntry:
     """One Proxmox VE node.
 
     Attributes:
-        name: its key in hosts.toml, unique over all clusters; what an operator types after ``-H``.
-        pve_name: its name in the cluster, without a domain; the key's unless stated.
-        alternatives: further addresses of the same sshd, in order; the link addresses come last, without being listed.
-        links: corosync link number to address.
-        identity: private key file; None uses the agent.
-        host_keys: ``TYPE BASE64`` of each key that its cluster knows it by; only for who stands on another node of it.
+        name: the node's key in hosts.toml, unique across all clusters. The operator types it after ``-H``.
+        pve_name: the node's name in the cluster, without a domain. By default it is derived from the key.
+        alternatives: further addresses of the same sshd, in order. The link addresses are implied, and tried last.
+        links: the address for each corosync link number.
+        identity: private key file; None uses ssh-agent.
+        host_keys: the node's host keys as its cluster knows them, each as ``TYPE BASE64``. Set only if pvefleet runs on
+            another node of that cluster.
     """
 
     name: str
@@ -107,9 +108,9 @@ class NodeEntry:
 
 
 def meant(name: str, nodes: Iterable[NodeEntry]) -> tuple[NodeEntry, ...]:
-    """Return the nodes that somebody may mean by *name*: the one with that key, else each that has such a host name.
+    """Return the node whose key is *name*, or else all nodes whose host name matches *name*.
 
-    So ``pve03.example.net`` and ``PVE03`` find pve03, and its name in the cluster finds a node whose key is another.
+    ``pve03.example.net`` and ``PVE03`` both match pve03. A node with a different key matches its name in the cluster.
     """
     nodes = tuple(nodes)
     exact = tuple(node for node in nodes if node.name == name)
@@ -117,22 +118,22 @@ def meant(name: str, nodes: Iterable[NodeEntry]) -> tuple[NodeEntry, ...]:
 
 
 def _answers_to(name: str, node: NodeEntry) -> bool:
-    # The key may have a domain, which tells it from a namesake elsewhere.
+    # The key may include a domain, which distinguishes the node from one with the same name elsewhere.
     alias = not same_host(node.name, node.pve_name)
     return same_host(name, node.name) or (alias and same_host(name, node.pve_name))
 
 
 def key_of(name: str, nodes: Iterable[NodeEntry]) -> str:
-    """Return the key in hosts.toml of the node that *name* means; *name* as it is where that is none, or not clear."""
-    found = meant(name, nodes)
-    return found[0].name if len(found) == 1 else name
+    """Return the hosts.toml key of the node that matches *name*, or *name* itself if no node or several match."""
+    matches = meant(name, nodes)
+    return matches[0].name if len(matches) == 1 else name
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotPolicy:
-    """A series of snapshots that is taken again and again: ``[clusters.C.snapshots.LABEL]``.
+    """A recurring series of snapshots: ``[clusters.C.snapshots.LABEL]``.
 
-    Snapshots younger than *older_than*, an age such as ``30d``, are kept in any case.
+    Snapshots younger than *older_than*, an age such as ``30d``, are always kept.
     """
 
     label: str
@@ -150,22 +151,22 @@ class SnapshotPolicy:
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """What an operator wants to be held to.
+    """The operator's limits and objectives for a cluster.
 
     Attributes:
-        connect_seconds: how long reaching one node may take over all of its addresses.
-        command_seconds: limit for a plain command of ``cluster.exec``.
-        poll_seconds: a change that waits for a step lets at least so much time pass between two looks at the nodes.
+        connect_seconds: timeout for connecting to one node, across all of its addresses.
+        command_seconds: timeout for a plain command of ``cluster.exec``.
+        poll_seconds: the minimum interval between two polls while a change waits for a step.
         slow_node_seconds: the timeouts of the sources on a busy node grow with its load, up to this cap.
-        parallel: how many nodes are worked on at the same time.
-        tasks_per_node: how many guests are worked on at the same time on one node.
-        tasks_per_storage: how many, all nodes together, whose disks are on the same shared storage.
+        parallel: the maximum number of nodes that are worked on at the same time.
+        tasks_per_node: the maximum number of guests that are worked on at the same time on one node.
+        tasks_per_storage: the same limit, across all nodes, for guests with disks on the same shared storage.
         storage_full_percent: no snapshots are taken on a storage that is fuller than this.
-        clock_skew_seconds: a node's clock may differ from ours by this much.
-        rpo_seconds: a replica may be this old; None: not judged.
-        rto_seconds: a guest of a lost node may take so long to run again; None: not judged.
-        evidence: how far it has to be proven that a node is down; None: by its BMC where it has one (E4), else by an
-            operator's statement (E3).
+        clock_skew_seconds: the tolerated difference between a node's clock and the local clock.
+        rpo_seconds: the maximum age of a replica; None disables the check.
+        rto_seconds: the maximum time until a guest of a failed node runs again; None disables the check.
+        evidence: the evidence level required to confirm that a node is down. None requires E4 (BMC) for a node that
+            has a BMC, and E3 (operator statement) otherwise.
     """
 
     connect_seconds: float = 7.0
@@ -185,7 +186,7 @@ class Policy:
 
 @dataclass(frozen=True, slots=True)
 class ClusterEntry:
-    """One cluster. Its name must equal ``cluster_name`` in its corosync.conf; the default one needs no naming."""
+    """One cluster. Its name must equal ``cluster_name`` in corosync.conf. The default cluster need not be named."""
 
     name: str
     default: bool
@@ -195,7 +196,7 @@ class ClusterEntry:
 
 @dataclass(frozen=True, slots=True)
 class Inventory:
-    """All of hosts.toml. Every cluster's name is a group, too; *known_hosts* pins host keys by the nodes' names."""
+    """The content of hosts.toml. Each cluster's name is also a group. *known_hosts* pins host keys by node name."""
 
     path: Path
     clusters: tuple[ClusterEntry, ...]

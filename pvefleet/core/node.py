@@ -1,4 +1,4 @@
-"""What a node is to the rest of pvefleet: a name, and a way to run one command there."""
+"""The Node protocol: all that the rest of pvefleet knows of a node is its name and how to run a command on it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Outcome(Generic[T]):
-    """One node's share of a fan-out: a value, or the error in its place. *via* is empty where it was not reached."""
+    """One node's result in a fan-out: either a value or an error. *via* is empty if the node was not reached."""
 
     node: str
     value: T | None
@@ -23,15 +23,15 @@ class Outcome(Generic[T]):
 
 
 LOCALLY = "local"
-"""How the node is reached that we stand on."""
+"""The value of ``via`` for the node on which pvefleet runs."""
 
 MOST_PRINTED = 128 << 20
-"""Bytes that a command may print. Ten times what any of ours does, and room for a whole cluster's answers here."""
+"""Output limit of a command in bytes: ten times pvefleet's largest, yet small enough to hold for every node at once."""
 
 
 @dataclass(frozen=True, slots=True)
 class CommandResult:
-    """What a native command left behind; the exit status is 128 + N if signal N ended it."""
+    """The result of a native command. The exit status is 128 + N if signal N ended the command."""
 
     exit: int
     stdout: bytes
@@ -49,39 +49,39 @@ class CommandResult:
 
 
 class Node(Protocol):
-    """One machine, reached over SSH or the one we stand on."""
+    """A node that is reached over SSH, or the local node."""
 
     @property
     def name(self) -> str:
-        """The node's name in hosts.toml (locally: in the cluster)."""
+        """The node's name in hosts.toml; for the local node, its name in the cluster."""
 
     @property
     def via(self) -> str:
-        """How it is reached: ``local``, ``address:port`` or ``address:port via PEER``; empty before that."""
+        """The route to the node: ``local``, ``address:port`` or ``address:port via PEER``; empty until connected."""
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
-        """Run *argv* there, without a shell of ours in between. A non-zero exit is a result, not an error.
+        """Run *argv* on the node, without shell interpretation. A non-zero exit status is a result, not an error.
 
-        After *timeout* seconds the command is stopped on the node itself. Secrets travel in *stdin*, never in *argv*.
+        After *timeout* seconds the command is stopped on the node itself. Pass secrets in *stdin*, never in *argv*.
 
         Raises:
             Unreachable: nothing was run.
             TimedOut: the command was stopped.
-            OutcomeUnknown: the connection was lost while it ran, or it printed more than ``MOST_PRINTED``.
+            OutcomeUnknown: the connection was lost while the command ran, or its output exceeded :data:`MOST_PRINTED`.
         """
 
     def close(self) -> None:
-        """Give back whatever the node holds open. Never raises; may be called twice."""
+        """Release the node's connections. This never raises, and may be called twice."""
 
 
 def close_all(nodes: Iterable[Node]) -> None:
-    """Close nodes: first those that are reached through others, which could not say goodbye any more."""
-    for node in sorted(nodes, key=lambda one: " via " not in one.via):
+    """Close *nodes*, starting with those that are reached through a peer: they need the peer to disconnect cleanly."""
+    for node in sorted(nodes, key=lambda node: " via " not in node.via):
         node.close()
 
 
 def printed_too_much(node: str, program: str) -> OutcomeUnknown:
-    """Return the error of a command that was broken off because it printed without end."""
+    """Return the error for a command that was aborted because it exceeded the output limit."""
     text = f"{program} on {node} printed more than {MOST_PRINTED >> 20} MB and was aborted"
     return OutcomeUnknown(
         node, text, hint="limit the command's output on the node, for example with head, tail or grep"

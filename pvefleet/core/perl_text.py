@@ -8,7 +8,7 @@ from __future__ import annotations
 
 
 def decode_file(content: bytes) -> str:
-    """Return the text of such a file. Each line is decoded by itself."""
+    """Decode such a file, each line separately."""
     if content.isascii():
         return content.decode("ascii")
     return "\n".join(as_read_back(line) for line in content.decode("latin-1").split("\n"))

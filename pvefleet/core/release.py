@@ -1,3 +1,3 @@
-"""Which pvefleet this is."""
+"""The version of pvefleet."""
 
 VERSION = "0.3.0.dev0"

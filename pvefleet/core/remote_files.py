@@ -1,7 +1,7 @@
-"""Scripts and files on a node, all expressed as one command run there.
+"""Run scripts and read or write files on a node, each with a single command.
 
-Nothing here opens a path in our own process, not even when the node is the machine we stand on: a path below /etc/pve
-can hang for ever, and only a separate process under ``timeout`` can be given up on.
+This module never opens a path in pvefleet's own process, not even on the local node. Access to /etc/pve can hang
+forever, and only a separate process under ``timeout`` can be abandoned.
 """
 
 from __future__ import annotations
@@ -10,10 +10,10 @@ from pvefleet.core.errors import ExitCode, NodeError
 from pvefleet.core.node import CommandResult, Node
 
 READ_WHOLE = "dd bs=16M count=1 iflag=direct status=none"
-"""Shell words that print a file of /etc/pve as it is now; ``if=PATH`` follows.
+"""The shell command that prints the current content of a file in /etc/pve. Append ``if=PATH``.
 
-Whatever else reads, from cat to tar, goes for a second by the size that the kernel knows, and so cuts off a file that
-another node has made longer. And a second read, by which most look for the end, may already be of the next version.
+Other readers, such as cat and tar, rely on the file size that the kernel caches for one second, and so truncate a file
+that another node has extended. Most also detect the end with a second read, which may return part of the next version.
 """
 
 _WRITE = """\
@@ -37,7 +37,7 @@ class FileProblem(NodeError):
 
 
 def script(node: Node, text: str, *args: str, timeout: float) -> CommandResult:
-    """Run shell *text* on *node* with *args* as ``$1``…; in the process list nothing of the text is seen."""
+    """Run the shell script *text* on *node* with *args* as ``$1``…. The text does not appear in the process list."""
     return node.run(("/bin/sh", "-s", "--", *args), timeout=timeout, stdin=text.encode())
 
 
@@ -50,9 +50,9 @@ def read(node: Node, path: str, *, timeout: float = 5.0) -> bytes:
 
 
 def write(node: Node, path: str, data: bytes, *, mode: str = "0600", timeout: float = 10.0) -> None:
-    """Replace *path* on *node* atomically: a temporary file beside it, synced, then renamed over it.
+    """Replace *path* on *node* atomically: write a temporary file in the same directory, sync it and rename it.
 
-    Below /etc/pve the mode is left alone (pmxcfs refuses to change it) and the rename is one cluster-wide transaction.
+    In /etc/pve, *mode* is ignored because pmxcfs refuses to change it, and the rename is one cluster-wide transaction.
     """
     result = node.run(("/bin/sh", "-c", _WRITE, "pvefleet-write", path, mode), timeout=timeout, stdin=data)
     if result.exit != 0:

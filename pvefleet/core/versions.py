@@ -1,4 +1,4 @@
-"""Versions of packages: which one is older."""
+"""Compare package versions."""
 
 from __future__ import annotations
 
@@ -12,5 +12,5 @@ def numbers(version: str) -> tuple[int, ...]:
 
 
 def oldest(versions: Mapping[str, str]) -> str:
-    """Return the node that has the oldest of these versions: it is the next one to upgrade."""
+    """Return the node with the oldest version, which is the next node to upgrade."""
     return min(versions, key=lambda node: numbers(versions[node]))
