@@ -6,6 +6,11 @@ from pathlib import Path
 from invoke import Collection, task
 from invoke.exceptions import Exit
 
+from pvefleet.app.process import running_program, set_up_process
+
+if running_program("invoke.main"):
+    set_up_process()
+
 import fabfile
 from lab.cli import demo_task
 from lab.cli import ns as lab

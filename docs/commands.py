@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from invoke.parser.argument import Argument
 
 from fabfile import ns
-from pvefleet.app.task import usage
+from pvefleet.app.task_definition import usage
 
 _HEAD = """\
 # Commands

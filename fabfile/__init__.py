@@ -3,26 +3,38 @@
 import sys
 from pathlib import Path
 
-# fab puts fabfile/ itself on sys.path, not the folder that holds it: parsers and pvefleet live there.
-# In the single file this is no file, and all is on it already.
-if Path(__file__).exists():
+# Fabric's loader adds fabfile/ itself to sys.path, but parsers/ and pvefleet/ are in its parent directory.
+# An ordinary import changes nothing.
+_LOADED_BY_FABRIC = str(Path(__file__).parent) in sys.path
+if _LOADED_BY_FABRIC:
     sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
+    from pvefleet.app.process import set_up_process
 
-from pvefleet.views.ending import end_without_cleanup
-
-end_without_cleanup()
+    set_up_process()
 
 from invoke import Collection
 
-from fabfile import cluster, guest, ha, node, replication, run, runbook, snapshot
-from pvefleet.app.heap import collect_rarely
 from pvefleet.app.parser_hooks import prepare_stock
 from pvefleet.app.scope import Targets
 from pvefleet.app.task import fleet
-from pvefleet.views.pipes import quiet_on_a_closed_pipe
+from pvefleet.app.task_list import merged_collection
 
-quiet_on_a_closed_pipe()
-collect_rarely()
+# Relative, because pvefleet.api imports this package under another name.
+from . import (
+    cluster,
+    cluster_certificates,
+    cluster_corosync,
+    cluster_members,
+    cluster_qdevice,
+    guest,
+    ha,
+    ha_rules,
+    node,
+    replication,
+    run,
+    runbook,
+    snapshot,
+)
 
 
 @fleet(targets=Targets.NONE, local=True)
@@ -83,6 +95,19 @@ def parse(_, parser):
     return parsed(parser)
 
 
-ns = Collection(cluster, guest, ha, node, replication, run, runbook, snapshot, explain, completion, parse)
+ns = Collection(
+    merged_collection(cluster, [cluster_members, cluster, cluster_corosync, cluster_qdevice, cluster_certificates]),
+    guest,
+    merged_collection(ha, [ha, ha_rules]),
+    node,
+    replication,
+    run,
+    runbook,
+    snapshot,
+    explain,
+    completion,
+    parse,
+)
 ns.add_task(emergency, default=True)
-prepare_stock("fabric.main", ns)
+if _LOADED_BY_FABRIC:
+    prepare_stock("fabric.main", ns)

@@ -1,5 +1,6 @@
-"""High availability: guests under HA, their rules, and where they would go."""
+"""High availability: HA resources, rules and failure simulation."""
 
+from pvefleet.app.option_help import HA_RULE_HELP
 from pvefleet.app.scope import Targets
 from pvefleet.app.task import fleet
 
@@ -22,36 +23,6 @@ def status(c):
     from pvefleet.ha.status_command import ha_status
 
     return ha_status(c.fleet)
-
-
-@fleet(reads=True, local=True)
-def rules(c):
-    """Show HA rules and whether they are satisfied.
-
-    For Proxmox VE 9. Shows the compliance of each resource, and rules that the
-    CRM ignores because of conflicts. Nodes with a higher priority are preferred.
-    A node affinity rule can be strict; a resource affinity rule always is.
-    Exit codes: as for ha.status, counting only rules and unreadable sources.
-    """
-    from pvefleet.facts.section import Section
-    from pvefleet.ha.checks import ha_rules_report
-
-    return ha_rules_report(c.fleet.facts(Section.HA))
-
-
-@fleet(reads=True, local=True)
-def groups(c):
-    """Show HA groups and whether they are satisfied.
-
-    For Proxmox VE 8, and for groups not yet migrated to rules (see ha.rules).
-    Shows the compliance of each resource. Nodes with a higher priority are
-    preferred: with priorities 1,2,3, guests run on the third node.
-    Exit codes: as for ha.status, counting only groups and unreadable sources.
-    """
-    from pvefleet.facts.section import Section
-    from pvefleet.ha.checks import ha_groups_report
-
-    return ha_groups_report(c.fleet.facts(Section.HA))
 
 
 _GUESTS = "Guests to select: 100,200-220,web*,@node-X,@tag-X,@pool-X. A leading - excludes."
@@ -275,173 +246,6 @@ def recover(c, guest, accept, way="", plan=False, yes=False):
     return lead(c.fleet, guest, way=way, options=options)
 
 
-_RULE = {
-    "name": "Name of the rule.",
-    "guests": "HA resources to select: 100,105,web*,@node-X,@tag-X. A leading - excludes.",
-    "prefer": "Preferred nodes, highest priority first: pve03,pve01. Equal priority: pve03/pve01.",
-    "avoid": "Nodes that the resources should not run on.",
-    "together": "Keep the resources on the same node (positive resource affinity).",
-    "apart": "Keep the resources on different nodes (negative resource affinity).",
-    "strict": "Never run the resources on other nodes, even if they then stay down.",
-    "comment": "Description; '' removes it.",
-    "off": "Disable the rule without deleting it.",
-}
-
-
-@fleet(names=("name",), changes=True, help=_RULE)
-def add_rule(
-    _c, name, guests="", prefer="", avoid="", together=False, apart=False, strict=False, comment=None, off=False
-):
-    """Create a node or resource affinity rule.
-
-    A node affinity rule sets the nodes for its resources; a resource affinity
-    rule keeps them together or apart. The plan shows which guests HA will move.
-    A conflicting rule, which Proxmox VE would save and then ignore, is refused.
-    On Proxmox VE 8, use ha.add-group.
-    Exit codes: 0 done, 2 no such guest or node, 3 refused, 20 stopped midway.
-
-      pvefleet ha.add-rule db-apart --guests 104,105 --apart --plan
-      pvefleet ha.add-rule web --guests @tag-web --prefer pve03,pve01
-    """
-    from pvefleet.ha import rules_command
-
-    words = {"guests": guests, "prefer": prefer, "avoid": avoid, "together": together, "apart": apart, "strict": strict}
-    return rules_command.add(name, rules_command.wish(**words, comment=comment, off=off))
-
-
-_CHANGES = {
-    **_RULE,
-    "guests": "Replace the rule's resources with these guests.",
-    "add_guests": "HA resources to add.",
-    "drop_guests": "HA resources to remove.",
-    "no_strict": "Allow other nodes if no preferred node is available.",
-    "on": "Enable the rule again.",
-}
-
-
-@fleet(names=("name",), changes=True, help=_CHANGES)
-def set_rule(
-    _c,
-    name,
-    guests="",
-    add_guests="",
-    drop_guests="",
-    prefer="",
-    avoid="",
-    together=False,
-    apart=False,
-    strict=False,
-    no_strict=False,
-    comment=None,
-    off=False,
-    on=False,
-):
-    """Change an HA rule.
-
-    Settings that you do not pass are kept. The plan and the conflict checks are
-    the same as for ha.add-rule.
-    Exit codes: 0 done, 2 no such rule, guest or node, 3 refused, 20 stopped
-    midway.
-
-      pvefleet ha.set-rule db-apart --add-guests 106
-      pvefleet ha.set-rule web --prefer pve02,pve01 --strict
-      pvefleet ha.set-rule web --off
-    """
-    from pvefleet.ha import rules_command
-
-    words = {"guests": guests, "prefer": prefer, "avoid": avoid, "together": together, "apart": apart, "strict": strict}
-    words |= {"add_guests": add_guests, "drop_guests": drop_guests, "no_strict": no_strict, "off": off, "on": on}
-    return rules_command.change(name, rules_command.wish(**words, comment=comment))
-
-
-@fleet(names=("name",), changes=True, help={"name": _RULE["name"]})
-def remove_rule(_c, name):
-    """Delete an HA rule; its resources stay in HA.
-
-    Exit codes: 0 done, 2 no such rule, 3 refused, 20 stopped midway.
-
-      pvefleet ha.remove-rule db-apart
-    """
-    from pvefleet.ha.manage_rules import RemoveRule
-
-    return RemoveRule(name)
-
-
-_GROUP = {
-    "name": "Name of the group.",
-    "guests": "The complete list of HA resources in the group.",
-    "prefer": _RULE["prefer"],
-    "avoid": "Nodes that the resources should not run on. The group lists all other nodes.",
-    "strict": _RULE["strict"],
-    "failback": "Move the resources back when a node with higher priority is available: yes or no.",
-    "comment": _RULE["comment"],
-}
-
-
-@fleet(names=("name",), changes=True, help=_GROUP)
-def add_group(_c, name, guests="", prefer="", avoid="", strict=False, failback="", comment=None):
-    """Create an HA group (Proxmox VE 8).
-
-    A group sets the nodes for its resources. The plan shows which guests HA will
-    move. A resource can be in only one group, so it leaves its previous group.
-    On Proxmox VE 9, use ha.add-rule.
-    Exit codes: 0 done, 2 no such guest or node, 3 refused, 20 stopped midway.
-
-      pvefleet ha.add-group web --guests 100,105 --prefer pve03,pve01
-    """
-    from pvefleet.ha import rules_command
-
-    words = {"guests": guests, "prefer": prefer, "avoid": avoid, "strict": strict, "failback": failback}
-    return rules_command.add_group(name, rules_command.wish(**words, comment=comment))
-
-
-@fleet(
-    names=("name",),
-    changes=True,
-    help={**_GROUP, **{name: _CHANGES[name] for name in ("add_guests", "drop_guests", "no_strict")}},
-)
-def set_group(
-    _c,
-    name,
-    guests="",
-    add_guests="",
-    drop_guests="",
-    prefer="",
-    avoid="",
-    strict=False,
-    no_strict=False,
-    failback="",
-    comment=None,
-):
-    """Change an HA group (Proxmox VE 8).
-
-    Changes the group's nodes or resources. Settings you do not pass are kept.
-    Exit codes: 0 done, 2 no such group, guest or node, 3 refused, 20 stopped
-    midway.
-
-      pvefleet ha.set-group web --add-guests 106
-    """
-    from pvefleet.ha import rules_command
-
-    words = {"guests": guests, "prefer": prefer, "avoid": avoid, "strict": strict, "failback": failback}
-    words |= {"add_guests": add_guests, "drop_guests": drop_guests, "no_strict": no_strict}
-    return rules_command.change_group(name, rules_command.wish(**words, comment=comment))
-
-
-@fleet(names=("name",), changes=True, help={"name": _GROUP["name"]})
-def remove_group(_c, name):
-    """Delete an HA group (Proxmox VE 8).
-
-    The group's resources stay in HA and can then run on any node.
-    Exit codes: 0 done, 2 no such group, 3 refused, 20 stopped midway.
-
-      pvefleet ha.remove-group web
-    """
-    from pvefleet.ha.manage_groups import RemoveGroup
-
-    return RemoveGroup(name)
-
-
 @fleet(
     reads=True,
     local=True,
@@ -449,7 +253,7 @@ def remove_group(_c, name):
         "lost": "Simulate the failure of these nodes: pve02,pve03.",
         "drain": "Simulate maintenance mode on these nodes.",
         "add_rule": "Simulate a new rule with this name. Takes the options of ha.add-rule.",
-        **{name: _RULE[name] for name in ("guests", "prefer", "avoid", "together", "apart", "strict")},
+        **{name: HA_RULE_HELP[name] for name in ("guests", "prefer", "avoid", "together", "apart", "strict")},
     },
 )
 def what_if(

@@ -6,9 +6,9 @@ import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from pvefleet.app.process import set_up_process
 from pvefleet.core.errors import ExitCode
 from pvefleet.fleet.places import project_root
-from pvefleet.views.ending import end_without_cleanup
 
 if TYPE_CHECKING:
     from invoke import Collection
@@ -28,7 +28,7 @@ def main_on_node() -> None:
 
 
 def _run(program: Callable[[], Program]) -> None:
-    end_without_cleanup()
+    set_up_process()
     try:
         program().run()
     except KeyboardInterrupt:

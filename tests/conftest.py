@@ -21,6 +21,9 @@ from pvefleet.core import program
 # Lab tests run `fab`, so code that runs inside pytest prints the same name. This precedes all other product imports.
 program.PROGRAM = "fab"
 
+# As in the command line: with Python's default thresholds, tests of large clusters spend their time in the collector.
+gc.set_threshold(250_000, 10, 50)
+
 # Screens show times in the local zone.
 os.environ["TZ"] = "UTC"
 time.tzset()
@@ -64,7 +67,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_cmdline_main() -> Generator[None, int, int]:
-    """End with pytest's own exit code: a process that has loaded the tasks ends with that of the last command line."""
+    """End with pytest's own exit code: even if a test has started the command line in this process."""
     code = int(pytest.ExitCode.INTERNAL_ERROR)
     try:
         code = yield

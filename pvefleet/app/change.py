@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import shlex
 import sys
-from collections.abc import Callable, Collection, Mapping, Sequence
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -14,14 +15,12 @@ from pvefleet.app.registry import view_of
 from pvefleet.app.unattended import tell_once
 from pvefleet.cluster import expected_votes as expected
 from pvefleet.cluster.identity import require_known
-from pvefleet.cluster.run import PlanReport, RunEvent, RunReport, RunState
+from pvefleet.cluster.run import PlanReport, RunEvent, RunReport
 from pvefleet.cluster.standing_checks import without_newcomers
-from pvefleet.core.errors import NodeUnfit, NotNow, Refused
+from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
-from pvefleet.core.fingerprint import Whose
 from pvefleet.core.program import program_name
-from pvefleet.engine import copies, planning, runs
-from pvefleet.engine.journal import state
+from pvefleet.engine import planning, runs
 from pvefleet.engine.observations import Looks
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.run_context import RunContext
@@ -30,13 +29,10 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads, Section
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.skipped_node import among, without_gone, without_login, without_silent, without_unfit
-from pvefleet.views.present import present_aside, present_plan
+from pvefleet.fleet.skipped_node import among, without_gone, without_login, without_silent
+from pvefleet.views.present import present_plan
 from pvefleet.views.progress import progress
 from pvefleet.views.run import accept_flags, print_impact, print_refused_plan, refusal
-
-_PATIENCE, _PAUSE = 600.0, 10.0
-"""Seconds for which a change that nobody attends waits for others, and between two tries."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +64,14 @@ class Informed:
 
     procedure: Procedure[Any]
     look: TimedFacts
+
+
+class RepeatedChange(ABC):
+    """A request that runs a procedure more than once, such as ``cluster.expected --hold``."""
+
+    @abstractmethod
+    def run(self, fleet: Fleet, options: ChangeOptions) -> Any:
+        """Return a report, or an iterator that yields the report of each run."""
 
 
 def site_of(
@@ -134,53 +138,7 @@ def change(
     informed = wanted if isinstance(wanted, Informed) else None
     monitor = wanted.monitor if isinstance(wanted, Monitored) else None
     fleet = among(fleet, informed.look.facts) if informed else fleet
-    end = fleet.environment.monotonic() + (_PATIENCE if options.unattended else 0.0)
-    cleaned: list[str] = []
-    while True:
-        try:
-            return _change_now(fleet, procedure, options, informed, monitor)
-        except NodeUnfit as unfit:
-            if not options.unattended:
-                raise
-            fleet, informed = without_unfit(fleet, unfit), None
-            continue
-        except NotNow:
-            informed = None
-            if options.unattended and (run := _clean_broken_off(fleet, procedure.name, options, but=cleaned)):
-                cleaned.append(run)
-                continue
-            if fleet.environment.monotonic() >= end:
-                raise
-        fleet.environment.pause(_PAUSE)
-
-
-def _clean_broken_off(fleet: Fleet, name: str, options: ChangeOptions, *, but: Collection[str] = ()) -> str:
-    """Close one run that nobody works on any more and that stands in the way for nothing; return its name, or nothing.
-
-    That is a run of the same procedure (*name*) that a process of this machine left when it was killed: nobody is there
-    at night to do it, and one night's reboot would keep every later night's run from the cluster. What was begun on the
-    nodes has ended there; what was not begun comes with the new run. It is any run that has left nothing, too, and any
-    that is over and whose end a node has missed: that came back with its lease. Those in *but* were tried before.
-    """
-    from pvefleet.app.runs import clean_run, has_left_nothing
-
-    site = site_of(fleet)
-    known = copies.look(site)
-    for one in known.runs:
-        run, now = one.header.id, state(one.entries)
-        if run in but or one.judgement.whose is not Whose.OURS:
-            continue
-        broken_off = now is RunState.RUNNING and copies.broken_off(site.folder, run)
-        same = broken_off and one.header.procedure == name
-        ended = broken_off or now in (RunState.STUCK, RunState.STOPPED)
-        missed = one.closed and any(lease.run == run for lease in known.leases)
-        if same or missed or (ended and has_left_nothing(one)):
-            clean_run(fleet, run, replace(options, yes=True), ended=True)
-            present_aside(
-                f"released the stale lease of finished run {run}" if missed else f"closed interrupted run {run}"
-            )
-            return run
-    return ""
+    return _change_now(fleet, procedure, options, informed, monitor)
 
 
 def _change_now(

@@ -14,7 +14,7 @@ from invoke.parser.argument import Argument
 from invoke.parser.context import ParserContext, to_flag
 from invoke.parser.parser import Parser
 
-from pvefleet.app.task import NODE_ARGUMENT, FleetTask
+from pvefleet.app.task_definition import NODE_ARGUMENT, TaskDefinition
 from pvefleet.core.errors import UsageError
 
 HOSTS = "H"
@@ -24,7 +24,7 @@ HELP = "help"
 SHORT_NAMES = {"status": "cluster.status"}
 """Further names of tasks. They are only recognized at the start of a command line."""
 
-_DOCUMENTED = frozenset({HOSTS, "i", "t", "alone", "help", "list", "version", "prompt-for-passphrase"})
+_DOCUMENTED = frozenset({HOSTS, "i", "t", "alone", "debug", "help", "list", "version", "prompt-for-passphrase"})
 
 
 def is_documented(core_option: Argument) -> bool:
@@ -48,7 +48,7 @@ class TypedTask:
         self.given: dict[str, str] = {}
         self.waits: Argument | None = None
         # The arguments of a task that is not ours can be asked for only once: they are left to Invoke.
-        self.task = task if isinstance(task, FleetTask) else None
+        self.task = task if isinstance(task, TaskDefinition) else None
         own = self.task.get_arguments() if self.task else []
         self.places = [one for one in own if one.positional]
         self.options = {to_flag(name): one for one in (*core, *own) for name in one.names}

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import shlex
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -18,19 +18,18 @@ from invoke.executor import Executor
 from invoke.tasks import Call, Task
 
 from pvefleet.app.context import FleetContext
+from pvefleet.app.error_output import report_error
+from pvefleet.app.fleet_builder import Selection, fleet_for_task
 from pvefleet.app.on_node import from_files, of_a_node, this_node, without_nodes
 from pvefleet.app.own_commands import OwnCommands
-from pvefleet.app.program import LOCAL
-from pvefleet.app.scope import CLUSTER, Targets, choose, with_default, with_unlisted
-from pvefleet.app.task import NODE_ARGUMENT, FleetTask, check_typed, report_error, task_path, usage
+from pvefleet.app.scope import CLUSTER, LOCAL, Targets, with_default
+from pvefleet.app.task import FleetTask
+from pvefleet.app.task_definition import NODE_ARGUMENT, check_typed, task_path
 from pvefleet.core.errors import ExitCode, PvefleetError, UsageError, worst_exit
-from pvefleet.core.inventory import MOST_SECONDS, NodeEntry
-from pvefleet.core.node import Node
 from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.environment import Environment, current
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.places import hosts_toml, typed_path
-from pvefleet.fleet.waiting import Waits
 from pvefleet.views.ending import earn
 
 
@@ -95,21 +94,21 @@ class FleetExecutor(Executor):
             ours = call.clone(into=FleetCall)
             ours.commands = self._commands()
             call.task.check(call.kwargs)
-            replay = next((name for name in ("replay", "offline") if call.kwargs.get(name)), "")
+            replay = next((name for name in ("replay", "offline") if call.task.reads and call.kwargs.get(name)), "")
             if call.task.targets is Targets.NONE:
                 if hosts:
                     raise UsageError(f"{task_path(call.task)} does not act on nodes", hint="omit -H")
                 ours.fleet = without_nodes(current())
             else:
                 words = call.kwargs[NODE_ARGUMENT] if call.task.names_node else ""
-                if "command" in call.kwargs and not (command or call.kwargs["command"]):
+                if call.task.as_login and "command" in call.kwargs and not (command or call.kwargs["command"]):
                     node, *typed = words.split(",")
                     hint = f"{PROGRAM} {task_path(call.task)} {node or 'NODE'} -- {' '.join(typed) or 'COMMAND'}"
                     raise UsageError("the command to run on the nodes must follow --", hint=hint)
                 if replay and (hosts or words):
                     message = f"cannot select nodes with --{replay}: the recording determines which nodes are shown"
                     raise UsageError(message, hint=f"omit {'-H' if hosts else words}")
-                ours.fleet = from_files(current(), call.kwargs) or self._fleet(call.task, hosts, words)
+                ours.fleet = (replay and from_files(current(), call.kwargs)) or self._fleet(call.task, hosts, words)
             expanded.append(ours)
         return expanded
 
@@ -124,14 +123,15 @@ class FleetExecutor(Executor):
         options += [f"--connect-timeout={seconds}"] if (seconds := given["connect-timeout"].value) else []
         return OwnCommands(self.collection, tuple(options), on_node=on_node)
 
-    def _fleet(self, task: FleetTask, hosts: str | None, words: str) -> Fleet:
+    def _fleet(self, task: FleetTask, hosts: str | None, nodes: str) -> Fleet:
         environment, stands_on = current(), ""
+        arguments = self.core[0].args
         if not self.config.get(LOCAL, False):
             from pvefleet.fleet.inventory import load
 
             inventory = load(hosts_toml(environment))
-        elif self.core[0].args.alone.value:
-            return this_node(environment, task, words or hosts or "")
+        elif arguments.alone.value:
+            return this_node(environment, task, nodes or hosts or "")
         else:
             from pvefleet.app.node_inventory import node_inventory
 
@@ -139,83 +139,15 @@ class FleetExecutor(Executor):
             inventory, stands_on = node_inventory(environment)
         inventory = with_default(inventory, environment.variables.get(CLUSTER, ""))
         passphrase = cache(_asker(self.config, environment))
-        every = replace(without_nodes(environment), inventory=inventory, stands_on=stands_on, passphrase=passphrase)
-        if task.targets is not Targets.CLUSTERS:
-            return self._of_cluster(every, task, hosts, words)
-        if hosts:
-            raise UsageError(f"{task_path(task)} always covers all clusters", hint="omit -H")
-        return replace(
-            every, clusters=tuple(self._of_cluster(every, task, f"@{one.name}", "") for one in inventory.clusters)
-        )
-
-    def _of_cluster(self, every: Fleet, task: FleetTask, hosts: str | None, words: str) -> Fleet:
-        """Return the fleet of the one cluster that is meant; *every* has the inventory, and no node yet."""
-        from pvefleet.fleet.inventory import select
-
-        assert every.inventory is not None
-        inventory, passphrase = every.inventory, every.passphrase
-        gone: tuple[str, ...] = ()
-        named = words or hosts
-        if task.gone:
-            inventory, gone = with_unlisted(inventory, named or "")
-        # Whoever has to name the node may be about to end it: no other that is called nearly so is suggested.
-        by_name = partial(select, guess=task.targets is Targets.ANY)
-        cluster, chosen = choose(inventory, named, task.targets, usage(task), by_name)
-        if words and hosts and set(by_name(inventory, hosts.split(","))) != set(chosen):
-            message = f"{task_path(task)}: the node arguments {words} conflict with -H {hosts}"
-            raise UsageError(message, hint="give the nodes either as arguments or with -H")
-        entries = tuple(self._override(entry) for entry in cluster.nodes)
-        targets = tuple(next(entry for entry in entries if entry.name == one.name) for one in chosen)
-        seconds = self.core[0].args["connect-timeout"].value
-        if seconds and not 0 < seconds <= MOST_SECONDS:
-            raise UsageError(f"--connect-timeout must be between 1 and {MOST_SECONDS} seconds, not {seconds}")
-        policy = replace(cluster.policy, connect_seconds=float(seconds)) if seconds else cluster.policy
-        mine = replace(cluster, nodes=entries, policy=policy)
-        clusters = tuple(mine if one.name == cluster.name else one for one in inventory.clusters)
-        inventory = replace(inventory, clusters=clusters)
-        listed = tuple(entry for entry in entries if entry.name not in gone)
-
-        def opener(some: Sequence[NodeEntry], *, wakes: bool = False) -> tuple[Node, ...]:
-            if every.stands_on:
-                from pvefleet.fleet.ssh.system_node import SystemSshNode
-
-                limit = policy.connect_seconds
-                return tuple(SystemSshNode(one, inventory, limit, sudo=not task.as_login) for one in some)
-            from pvefleet.fleet.ssh.connect import ssh_nodes
-
-            nodes = ssh_nodes(some, inventory, passphrase=passphrase, peers=listed, sudo=not task.as_login)
-            for node in nodes[: policy.parallel] if wakes else ():
-                node.wake()
-            return nodes
-
-        nodes = opener(listed, wakes=task.wakes) if task.connects else ()
-        if every.stands_on:
-            from pvefleet.fleet.local import LocalNode
-
-            nodes = tuple(LocalNode(node.name) if node.name == every.stands_on else node for node in nodes)
-        if gone:
-            from pvefleet.fleet.skipped_node import unlisted
-
-            nodes += tuple(map(unlisted, gone))
-
-        return replace(
-            every,
-            cluster=cluster.name,
-            targets=targets,
-            entries=entries,
+        base = replace(without_nodes(environment), inventory=inventory, stands_on=stands_on, passphrase=passphrase)
+        selection = Selection(
+            hosts=hosts,
             nodes=nodes,
-            policy=policy,
-            inventory=inventory,
-            named=bool(named),
+            identity=arguments.identity.value[0] if arguments.identity.value else None,
+            connect_seconds=arguments["connect-timeout"].value,
             remainder=self.core.remainder,
-            waits=Waits([node.name for node in nodes] if task.wakes else ()),
-            _open=opener,
         )
-
-    def _override(self, entry: NodeEntry) -> NodeEntry:
-        """Let ``-i FILE`` win over hosts.toml, as it does over ssh_config."""
-        identities = self.core[0].args.identity.value
-        return replace(entry, identity=typed_path(identities[0])) if identities else entry
+        return fleet_for_task(base, task, selection)
 
 
 def _asker(config: Any, environment: Environment) -> Callable[[Path], str | None]:

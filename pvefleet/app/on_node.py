@@ -9,9 +9,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from pvefleet.app.context import FleetContext
-from pvefleet.app.program import LOCAL
-from pvefleet.app.scope import Targets
-from pvefleet.app.task import FleetTask, task_path
+from pvefleet.app.scope import LOCAL, Targets
+from pvefleet.app.task_definition import TaskDefinition, task_path
 from pvefleet.core.errors import UsageError
 from pvefleet.core.formatting import span
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
@@ -48,7 +47,7 @@ ACTS_ALONE = frozenset(
 """What one node may begin by itself. Whether it can is for the gates to say: what was not seen never meets one."""
 
 
-def context_on_node(context: Any, task: FleetTask, files: Mapping[str, Any], node: str = "") -> FleetContext:
+def context_on_node(context: Any, task: TaskDefinition, files: Mapping[str, Any], node: str = "") -> FleetContext:
     """Return the context of a task that ``inv`` started on a node; refuse one that would run on the wrong machine.
 
     *node* is what the command line says the task is about; for *files* see :func:`from_files`.
@@ -66,7 +65,7 @@ def context_on_node(context: Any, task: FleetTask, files: Mapping[str, Any], nod
     return FleetContext(context.config, this_node(environment, task, node))
 
 
-def of_a_node(environment: Environment, task: FleetTask) -> Environment:
+def of_a_node(environment: Environment, task: TaskDefinition) -> Environment:
     """Return *environment* with the folder in which a node keeps its state; raise UsageError where we stand on none."""
     if not environment.executable("pvecm"):
         raise UsageError(
@@ -76,7 +75,7 @@ def of_a_node(environment: Environment, task: FleetTask) -> Environment:
     return with_node_state(environment)
 
 
-def this_node(environment: Environment, task: FleetTask, named: str = "") -> Fleet:
+def this_node(environment: Environment, task: TaskDefinition, named: str = "") -> Fleet:
     """Return the fleet of the node we stand on; *named* is what the command line says *task* is about.
 
     Raises:

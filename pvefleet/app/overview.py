@@ -25,6 +25,7 @@ _OPTIONS = (
     ("identity", "-i, --identity FILE", "Use this SSH private key."),
     ("connect-timeout", "-t, --connect-timeout N", "Wait at most N seconds for an SSH connection."),
     ("alone", "--alone", "Use only this node; do not contact other nodes."),
+    ("", "-d, --debug", "Log connections and commands to standard error."),
     ("", "-V, --version", "Print the version."),
 )
 """Each row starts with the name of the core option that it describes, unless every program has that option."""

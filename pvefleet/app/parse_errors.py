@@ -11,7 +11,7 @@ from invoke.exceptions import ParseError
 from invoke.parser.context import ParserContext, to_flag
 
 from pvefleet.app.command_line import HELP, SHORT_NAMES, is_documented
-from pvefleet.app.task import FleetTask, usage
+from pvefleet.app.task_definition import TaskDefinition, usage
 from pvefleet.app.task_list import lists
 from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM
@@ -43,7 +43,7 @@ def explain(error: ParseError | ValueError, words: Sequence[str], tasks: Collect
         return UsageError(f"option {to_flag(missing[1])} requires a value", hint=show_help)
     if name and (arguments := context.missing_positional_args):
         task = tasks[name]
-        hint = f"usage: {PROGRAM} {usage(task)}" if isinstance(task, FleetTask) else show_help
+        hint = f"usage: {PROGRAM} {usage(task)}" if isinstance(task, TaskDefinition) else show_help
         return UsageError(f"{name} requires {' and '.join(str(item.name).upper() for item in arguments)}", hint=hint)
     return UsageError(str(error), hint=show_help)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from functools import partial
 from typing import Any, NoReturn
 
@@ -10,7 +9,8 @@ from invoke import Collection
 from invoke.exceptions import Exit, ParseError
 
 from pvefleet.app.command_line import HELP, HOSTS, parser_for, placed, with_task_first
-from pvefleet.app.task import report_error
+from pvefleet.app.error_output import report_error
+from pvefleet.app.process import running_program
 from pvefleet.app.task_list import lists, show, show_list, task_help
 from pvefleet.core.errors import ExitCode, PvefleetError
 from pvefleet.core.program import PROGRAM
@@ -21,6 +21,7 @@ def prepare(program: Any, tasks: Collection) -> None:
 
     Call this after the tasks are loaded and before their part of the command line is parsed.
     """
+    take_over_debug(program)
     core = list(program.initial_context.args.values())
     if program.args.complete.value:
         from pvefleet.app.completion import answer
@@ -40,6 +41,15 @@ def prepare(program: Any, tasks: Collection) -> None:
     except PvefleetError as error:
         report_error(error)
         raise Exit(code=int(error.exit_code)) from error
+
+
+def take_over_debug(program: Any) -> None:
+    """Make ``--debug`` print the log records of pvefleet instead of those of Invoke."""
+    if program.args.debug.value:
+        from pvefleet.views.debug_output import enable_debug_output
+
+        program.args.debug.value = False
+        enable_debug_output()
 
 
 def _without_help_request(program: Any, tasks: Collection) -> list[str]:
@@ -71,6 +81,7 @@ def _parse_tasks(program: Any, tasks: Collection) -> None:
         from pvefleet.app.parse_errors import explain
 
         _reject(explain(error, program.core.unparsed, tasks, program.initial_context))
+    take_over_debug(program)
     # Invoke only honors --version before the task, and would run the task otherwise.
     if program.args.version.value:
         program.print_version()
@@ -93,8 +104,8 @@ def show_overview(program: Any, tasks: Collection) -> NoReturn:
 
 def prepare_stock(module: str, tasks: Collection) -> None:
     """Call :func:`prepare` for stock Fabric or Invoke while it loads the tasks; *module* holds its program."""
-    program = getattr(sys.modules.get(module), "program", None)
-    if not hasattr(program, "core"):
+    program = running_program(module)
+    if program is None:
         return
     prepare(program, tasks)
     if module == "fabric.main" and (group := _group_to_list(program)) is not None:

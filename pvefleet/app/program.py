@@ -12,8 +12,9 @@ from invoke.exceptions import Exit, ParseError
 from invoke.parser.argument import Argument
 
 from pvefleet.app.command_line import HOSTS
-from pvefleet.app.parser_hooks import prepare, show_overview
-from pvefleet.app.task import report_error
+from pvefleet.app.error_output import report_error
+from pvefleet.app.parser_hooks import prepare, show_overview, take_over_debug
+from pvefleet.app.scope import LOCAL
 from pvefleet.app.task_list import show_list
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.program import NAME, PROGRAM
@@ -21,9 +22,6 @@ from pvefleet.core.release import VERSION
 
 EXECUTOR = "pvefleet.app.executor.FleetExecutor"
 """What fabric.yaml says in a checkout."""
-
-LOCAL = "pvefleet_local"
-"""Key of the settings by which tasks act on the node they are started on: tasks.py sets it for ``inv``."""
 
 
 class Program(invoke.Program):
@@ -46,6 +44,7 @@ class Program(invoke.Program):
 
             report_error(explain(error, self.argv[1:], Collection(), self.initial_context))
             raise Exit(code=int(ExitCode.BUG)) from error
+        take_over_debug(self)
         if self.core.unparsed == ["version"]:
             self.args.version.value = True
         asked = self.args["print-completion-script"]

@@ -14,6 +14,8 @@ from pvefleet.core.program import PROGRAM
 if TYPE_CHECKING:  # every --list comes here for Targets, and needs no inventory
     from pvefleet.core.inventory import ClusterEntry, Inventory, NodeEntry
 
+LOCAL = "pvefleet_local"
+"""The Invoke setting that makes tasks act on the local node. tasks.py sets it for ``inv``."""
 CLUSTER = "PVEFLEET_CLUSTER"
 """The variable that names the cluster which is meant where a command names no node."""
 _NODE = re.compile(r"\[?NODE(\.\.\.)?\]?")

@@ -1,171 +1,33 @@
-"""Tasks: what a function in fabfile/ becomes. Refuses foreign contexts, renders reports, maps errors to exit codes."""
+"""Run a task of fabfile/: check its context, print its report, and map errors to exit codes."""
 
 from __future__ import annotations
 
-import os
-import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from enum import IntEnum
-from inspect import Parameter
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from invoke.exceptions import Exit
-from invoke.parser.argument import Argument
-from invoke.tasks import Task
 
+from pvefleet.app.error_output import report_error
 from pvefleet.app.hangup import hangup_interrupts
-from pvefleet.app.scope import Targets
+from pvefleet.app.task_definition import NODE_ARGUMENT, TaskDefinition, check_typed, join_with_or
 from pvefleet.core.errors import ExitCode, PvefleetError, Undelivered, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.views.ending import task_begins
 from pvefleet.views.output import Output
 
+if TYPE_CHECKING:
+    from pvefleet.app.change import ChangeOptions
+    from pvefleet.fleet.fleet import Fleet
+
 _PASSES = frozenset({ExitCode.OK, ExitCode.WARNING, ExitCode.CRITICAL})
-"""After these a further task of the same command line still runs: they speak of the cluster, not of the command."""
-
-_MOST_DIGITS = 1000
-_ALONE = "fabfile"
-"""The module whose tasks belong to no collection."""
-
-NODE_ARGUMENT = "node"
-"""The argument by which a task takes its targets: ``cluster.join pve04 pve05``."""
-
-ACCEPT_HELP = "Accept the risk that a finding reports: CODE[:SUBJECT]=REASON. Repeatable."
+"""Exit codes that describe the cluster rather than the command, so the next task on the command line still runs."""
 
 
-class FleetTask(Task[Any]):
-    """A task that acts on a fleet and returns a report.
-
-    Args:
-        name: what an operator types, where it is not the function's name.
-        gone: may it be about nodes that hosts.toml does not list, as they have left the cluster?
-        connects: does it use connections to the nodes? One that does not may be about nodes that refuse a login.
-        wakes: does it begin by reading every node, as reports and changes do? Then they are being reached while its own
-            modules are loaded.
-        reads: is it a report of facts alone? Then it can be recorded and replayed.
-        as_login: does it run what somebody typed? That is done by the login of hosts.toml, all else by root.
-        local: can it run on a node, with that node's view alone?
-        changes: does it return a procedure? Then it is planned, asked about and run.
-        asks_to_apply: does it only plan unless ``--apply`` is given?
-        unattended: is it run by a timer? Then it asks nothing, waits for others, and tells only what went wrong.
-        lists: is its report a list of things with a name each? Then ``-o name`` prints these alone.
-        pages: can its report be a page? Then ``--html`` prints that.
-        json_alone: has its report no other form?
-        follows: does it tell events while it runs? Then ``--json`` prints lines, the report last.
-        names: arguments that are given by their place, in order; those with a default may be left out. ``node`` names
-            the targets as ``-H`` does, where the body has no such argument or a task has to be told them: there it
-            comes last by itself.
-        also: option name to another name that it has.
-    """
-
-    def __init__(
-        self,
-        body: Callable[..., Any],
-        *,
-        name: str | None = None,
-        targets: Targets = Targets.ANY,
-        gone: bool = False,
-        connects: bool = True,
-        wakes: bool = False,
-        reads: bool = False,
-        as_login: bool = False,
-        local: bool = False,
-        changes: bool = False,
-        asks_to_apply: bool = False,
-        unattended: bool = False,
-        lists: bool = False,
-        pages: bool = False,
-        json_alone: bool = False,
-        follows: bool = False,
-        names: Sequence[str] = (),
-        iterable: Sequence[str] = (),
-        also: dict[str, str] | None = None,
-        help: dict[str, str] | None = None,
-    ) -> None:
-        parameters = self.argspec(body).parameters
-        told = targets in (Targets.ONE, Targets.NAMED)
-        self.places = (*names, NODE_ARGUMENT) if told and NODE_ARGUMENT not in names else tuple(names)
-        self._hands_node = NODE_ARGUMENT in parameters
-        self.names_node = NODE_ARGUMENT in self.places and (told or not self._hands_node)
-        super().__init__(
-            body,
-            name=name,
-            positional=self.places,
-            iterable=tuple(iterable),
-            auto_shortflags=False,
-            help=help or {},
-        )
-        without_default = [name for name, one in parameters.items() if one.default is Parameter.empty]
-        self._needed = [name for name in without_default if name not in (*names, *iterable)]
-        self.targets = targets
-        self.gone = gone
-        self.connects = connects
-        self.wakes = wakes or changes or reads
-        self.reads = reads
-        self.as_login = as_login
-        self.local = local
-        self.changes = changes
-        self.asks_to_apply = asks_to_apply
-        self.unattended = unattended
-        self.lists = lists
-        self.pages = pages
-        self.json_alone = json_alone
-        self.follows = follows or changes
-        self.also = {"plan": "dry-run", **(also or {})}
-
-    def get_arguments(self, ignore_unknown_help: bool | None = None) -> list[Argument]:
-        """Return the body's arguments and the common flags."""
-        # Invoke takes each text away with the first call.
-        texts = dict(self.help)
-        arguments = list(super().get_arguments(ignore_unknown_help))
-        self.help = texts
-        if self.names_node:
-            arguments = [one for one in arguments if one.name != NODE_ARGUMENT]
-            arguments.insert(self.places.index(NODE_ARGUMENT), self._node_argument())
-        if self.reads:
-            arguments += [
-                Argument(names=("record",), help="Save the nodes' output in this new directory."),
-                Argument(names=("replay",), help="Read a directory saved with --record instead of the nodes."),
-                Argument(names=("offline",), help="Read a black box or a backup instead of the nodes."),
-                Argument(names=("watch",), help="Refresh at this interval in seconds, until interrupted."),
-            ]
-        if self.changes:
-            if self.asks_to_apply:
-                arguments.append(_flag("apply", "Make the change. Without this option only the plan is shown."))
-            arguments += [
-                _flag("plan", "Show the plan and exit: 0 if it can run, 3 if it is refused."),
-                _flag("yes", "Answer yes to a y/N question."),
-                Argument(names=("confirm",), help="The confirmation text that the plan asks for."),
-                Argument(names=("accept",), kind=list, help=ACCEPT_HELP),
-            ]
-        if self.pages:
-            arguments.append(_flag("html", "Print a self-contained HTML page."))
-        arguments += [
-            _flag("json", "Print JSON: one document, or JSON lines while a change runs."),
-            _flag("wide", "Show all table columns."),
-            Argument(names=("output", "o"), help=f"Output format: {_either(self.outputs)}."),
-        ]
-        for argument in arguments:
-            argument.names += (self.also[argument.names[0]],) if argument.names[0] in self.also else ()
-        return arguments
-
-    def _node_argument(self) -> Argument:
-        text = "The nodes to act on; also given as arguments or with -H."
-        return Argument(names=(NODE_ARGUMENT,), default="", help=text, positional=True)
-
-    def check(self, typed: Mapping[str, Any]) -> None:
-        """Refuse a command line that lacks an option without a default: Invoke demands words alone."""
-        for name in self._needed:
-            if typed[name] is None:
-                hint = f"to list the options: {PROGRAM} {task_path(self)} --help"
-                raise UsageError(f"{task_path(self)} requires --{name}", hint=hint)
-
-    @property
-    def outputs(self) -> tuple[Output, ...]:
-        """What ``-o`` takes."""
-        return (Output.JSON, Output.WIDE, *[Output.NAME] * self.lists, *[Output.HTML] * self.pages)
+class FleetTask(TaskDefinition):
+    """A task that prints its report and returns an exit code when it is called."""
 
     def _output(self, typed: dict[str, Any]) -> Output:
         """Take out of the options what says how the report is printed."""
@@ -177,7 +39,7 @@ class FleetTask(Task[Any]):
             return flags[0] if flags else Output.TABLES
         if word in self.outputs:
             return Output(word)
-        report_error(UsageError(f"invalid output format {word!r}: -o accepts {_either(self.outputs)}"))
+        report_error(UsageError(f"invalid output format {word!r}: -o accepts {join_with_or(self.outputs)}"))
         raise Exit(code=int(ExitCode.USAGE))
 
     def __call__(self, *args: Any, **kwargs: Any) -> IntEnum:
@@ -238,37 +100,8 @@ class FleetTask(Task[Any]):
             raise Exit(code=int(error.exit_code)) from error
 
 
-def task_path(task: FleetTask) -> str:
-    """Return what an operator types for *task*: ``cluster.status``."""
-    module = task.__module__.rpartition(".")[2]
-    name = task.name.replace("_", "-")
-    return name if module == _ALONE else f"{module}.{name}"
-
-
-def usage(task: FleetTask) -> str:
-    """Return its path and its words, with brackets around those that may be left out: ``cluster.logs [NODE...]``."""
-    words = [task_path(task)]
-    for place in task.get_arguments()[: len(task.places)]:
-        word = str(place.name).upper()
-        if place.name == NODE_ARGUMENT and task.names_node:
-            word = f"{word}{'' if task.targets is Targets.ONE else '...'}"
-            words.append(f"[{word}]" if task.targets is Targets.ANY else word)
-        else:
-            words.append(word if place.value is None else f"[{word}]")
-    return " ".join(words)
-
-
-def _flag(name: str, text: str) -> Argument:
-    return Argument(names=(name,), kind=bool, default=False, help=text)
-
-
-def _either(words: Sequence[str]) -> str:
-    return f"{', '.join(words[:-1])} or {words[-1]}"
-
-
 def _change(context: Any, procedure: Any, options: dict[str, Any], task: FleetTask) -> Any:
-    from pvefleet.app.change import ChangeOptions, change
-    from pvefleet.expected_votes.hold_command import KeptVotes, keep
+    from pvefleet.app.change import ChangeOptions
 
     wanted = ChangeOptions(
         plan=bool(options["plan"]),
@@ -279,9 +112,20 @@ def _change(context: Any, procedure: Any, options: dict[str, Any], task: FleetTa
         unattended=task.unattended,
         asks_to_apply=task.asks_to_apply,
     )
-    if isinstance(procedure, KeptVotes):
-        return keep(context.fleet, procedure, wanted)
-    return change(context.fleet, procedure, wanted)
+    return dispatch_change(context.fleet, procedure, wanted)
+
+
+def dispatch_change(fleet: Fleet, request: Any, options: ChangeOptions) -> Any:
+    """Plan or run what a task with ``changes=True`` has returned, and return its report or a stream of reports."""
+    from pvefleet.app.change import RepeatedChange, change
+
+    if isinstance(request, RepeatedChange):
+        return request.run(fleet, options)
+    if options.unattended:
+        from pvefleet.app.unattended_change import change_unattended
+
+        return change_unattended(fleet, request, options)
+    return change(fleet, request, options)
 
 
 def run(
@@ -353,31 +197,6 @@ def _deliver(report: Any, fleet: Any, *, output: Output, lines: bool) -> IntEnum
     return Undelivered.exit_code if code in _PASSES else code
 
 
-def check_typed(arguments: Mapping[str, Any]) -> None:
-    """Refuse what can be neither sent nor counted: bytes that are no text, numbers of thousands of digits.
-
-    ``command`` is for a shell, which may have such numbers.
-    """
-    for name, value in arguments.items():
-        for text in value if isinstance(value, list) else [value]:
-            if not isinstance(text, str):
-                continue
-            if name != "command" and len(text) > _MOST_DIGITS and re.search(rf"\d{{{_MOST_DIGITS}}}", text):
-                raise UsageError(f"--{name} contains a number with more than {_MOST_DIGITS} digits")
-            try:
-                text.encode()
-            except UnicodeEncodeError as error:
-                shown = os.fsencode(text).decode(errors="backslashreplace")
-                raise UsageError(f"an argument is not valid UTF-8: {shown}", hint="no command was run") from error
-
-
-def report_error(error: PvefleetError) -> None:
-    """Print an expected error and what to do next on standard error."""
-    from pvefleet.views.console import print_error
-
-    print_error(error.message, error.hint)
-
-
 def fleet(**options: Any) -> Callable[[Callable[..., Any]], FleetTask]:
-    """Make a function a task that acts on a fleet; takes the options of :class:`FleetTask`."""
+    """Make a function a task that acts on a fleet; takes the options of :class:`TaskDefinition`."""
     return lambda body: FleetTask(body, **options)

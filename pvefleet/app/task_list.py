@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from difflib import get_close_matches
 from inspect import getdoc
+from types import ModuleType
 from typing import Any, NoReturn
 
 from invoke import Collection
@@ -14,7 +16,8 @@ from invoke.parser.context import ParserContext, to_flag
 from invoke.tasks import Task
 from invoke.util import helpline
 
-from pvefleet.app.task import FleetTask, report_error, usage
+from pvefleet.app.error_output import report_error
+from pvefleet.app.task_definition import TaskDefinition, usage
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.core.program import with_program_name
 
@@ -64,6 +67,14 @@ class TaskHelpReport:
     exit_code: ExitCode = ExitCode.OK
 
 
+def merged_collection(main: ModuleType, modules: Sequence[ModuleType]) -> Collection:
+    """Return the tasks of *modules*, in that order, as one collection with the name and description of *main*."""
+    tasks = [value for module in modules for value in vars(module).values() if isinstance(value, Task)]
+    collection = Collection(main.__name__.rpartition(".")[2], *tasks)
+    collection.__doc__ = main.__doc__
+    return collection
+
+
 def task_list(every: Collection, name: str = "") -> TaskListReport:
     """Return the groups, or what is in the group or the subject called so.
 
@@ -95,7 +106,7 @@ def task_help(task: Task[Any], context: ParserContext) -> TaskHelpReport:
     """Return the help of *task*, with the name that the program was started with in its commands."""
     places = [str(argument.name).upper() for argument in context.positional_args]
     return TaskHelpReport(
-        usage(task) if isinstance(task, FleetTask) else " ".join([str(context.name), *places]),
+        usage(task) if isinstance(task, TaskDefinition) else " ".join([str(context.name), *places]),
         tuple(with_program_name(getdoc(task) or "").splitlines()),
         tuple((_synopsis(option), with_program_name(option.help or "")) for option in context.args.values()),
     )

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Any
 
-from pvefleet.app.change import ChangeOptions, change
+from pvefleet.app.change import ChangeOptions, RepeatedChange, change
 from pvefleet.cluster import departure
 from pvefleet.cluster import expected_votes as expected
 from pvefleet.core.errors import PvefleetError, Refused
@@ -24,10 +24,13 @@ _TRIES = 5
 
 
 @dataclass(frozen=True, slots=True)
-class KeptVotes:
+class KeptVotes(RepeatedChange):
     """Expected votes that are held for as long as the command runs."""
 
     procedure: Expected
+
+    def run(self, fleet: Fleet, options: ChangeOptions) -> Any:
+        return keep(fleet, self, options)
 
 
 def keep(fleet: Fleet, held: KeptVotes, options: ChangeOptions) -> Any:

@@ -8,7 +8,8 @@ from typing import NoReturn
 
 import pytest
 
-from pvefleet.app.change import ChangeOptions, change
+from pvefleet.app.change import ChangeOptions
+from pvefleet.app.unattended_change import change_unattended
 from pvefleet.cluster.run import RunReport
 from pvefleet.core.errors import ExitCode
 from tests.support.scenarios.apply_snapshots import APPLY, DONE, OLD, left, world
@@ -49,7 +50,7 @@ def test_the_others_guests_get_their_snapshots(tmp_path: Path, what: Callable[[S
     stage = staged(tmp_path / "stage", world())
     what(stage)
 
-    report = change(fleet_on(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
+    report = change_unattended(fleet_on(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
 
     assert isinstance(report, RunReport)
     assert report.exit_code is ExitCode.STOPPED_MIDWAY
@@ -61,12 +62,12 @@ def test_a_node_that_went_down_in_one_night_keeps_nothing_from_the_next(tmp_path
     """It has missed the end of the run, and comes back with its lease."""
     stage = staged(tmp_path / "stage", world())
     stage.later(1.0, lambda: stage.world.kill("pve02"))
-    first = change(fleet_on(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
+    first = change_unattended(fleet_on(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
     assert isinstance(first, RunReport)
     assert any("is still held on pve02" in note for note in first.notes), first
 
     stage.world["pve02"].unreachable, stage.world["pve02"].corosync = None, "running"
-    second = change(fleet_on(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
+    second = change_unattended(fleet_on(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
 
     assert isinstance(second, RunReport)
     assert [step.id for step in second.steps if step.phase != "done"] == []
@@ -82,14 +83,14 @@ def test_a_run_that_was_killed_in_one_night_is_closed_in_the_next_with_a_node_of
     fleet = fleet_on(stage, tmp_path / "state")
     object.__setattr__(fleet.environment, "pause", dies)
     with pytest.raises(Killed):
-        change(fleet, APPLY, ChangeOptions(unattended=True))
+        change_unattended(fleet, APPLY, ChangeOptions(unattended=True))
     stage.pass_time(60.0)
     stage.world.kill("pve02")
 
     for back in (False, True):
         if back:
             stage.world["pve02"].unreachable, stage.world["pve02"].corosync = None, "running"
-        report = change(fleet_on(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
+        report = change_unattended(fleet_on(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
 
         assert isinstance(report, RunReport)
         assert {step.id for step in report.steps if step.phase == "refused"} == (set() if back else {"create/101"})

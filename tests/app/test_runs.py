@@ -13,8 +13,9 @@ from typing import Any
 
 import pytest
 
-from pvefleet.app.change import ChangeOptions, _clean_broken_off
+from pvefleet.app.change import ChangeOptions
 from pvefleet.app.runs import clean_run, list_runs, pause_run, resume_run, show_run, undo_run
+from pvefleet.app.unattended_change import close_stale_run
 from pvefleet.cluster.run import RunNoteReport, RunState, ShownRun
 from pvefleet.core.errors import Refused, Unreachable, UnreachableReason, UsageError
 from pvefleet.core.fingerprint import UNSAID, ClusterFingerprint
@@ -284,7 +285,7 @@ def test_a_change_that_nobody_attends_closes_only_what_is_certainly_this_cluster
         pass
 
     def clean() -> str:
-        return _clean_broken_off(cluster, header.procedure, ChangeOptions(unattended=True))
+        return close_stale_run(cluster, header.procedure, ChangeOptions(unattended=True))
 
     if cleaned:
         is_taken_up(clean)
@@ -310,9 +311,9 @@ def test_a_change_that_nobody_attends_closes_a_run_that_has_left_nothing(
         (tmp_path / name / "runs" / RUN / "journal").write_text(f"{acted.line}\n{last.line}\n")
 
     if cleaned:
-        is_taken_up(lambda: _clean_broken_off(cluster, "snapshot.apply", ChangeOptions(unattended=True)))
+        is_taken_up(lambda: close_stale_run(cluster, "snapshot.apply", ChangeOptions(unattended=True)))
     else:
-        assert _clean_broken_off(cluster, "snapshot.apply", ChangeOptions(unattended=True)) == ""
+        assert close_stale_run(cluster, "snapshot.apply", ChangeOptions(unattended=True)) == ""
 
 
 def begun(folder: Path, *runs: str, over: str = "") -> None:

@@ -10,6 +10,7 @@ import ast
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
+from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
 import pytest
@@ -141,8 +142,8 @@ def within(name: str, *packages: str) -> bool:
     return any(name == package or name.startswith(package + ".") for package in packages)
 
 
-def imports(source: str, module: str, *, is_package: bool = False) -> Iterator[Import]:
-    """All imports in *source*, each as the full name of what is imported."""
+def imports(source: str, module: str, *, is_package: bool = False, type_only: bool = True) -> Iterator[Import]:
+    """Yield the full name of each import in *source*; with *type_only*, also those under ``if TYPE_CHECKING``."""
     package = module.split(".") if is_package else module.split(".")[:-1]
 
     def visit(node: ast.AST, late: bool) -> Iterator[Import]:
@@ -156,7 +157,7 @@ def imports(source: str, module: str, *, is_package: bool = False) -> Iterator[I
                 for alias in node.names:
                     yield Import(f"{base}.{alias.name}", node.lineno, late)
             case ast.If(test=ast.Name("TYPE_CHECKING")):
-                for child in node.body:
+                for child in node.body if type_only else ():
                     yield from visit(child, True)
                 for child in node.orelse:
                     yield from visit(child, late)
@@ -251,6 +252,34 @@ def test_every_import_stands_where_the_design_allows_it() -> None:
         for fault in import_faults(source, module, is_package=is_package)
     ]
     assert not faults, "\n".join(faults)
+
+
+def import_cycle(sources: dict[str, str]) -> list[str]:
+    """Return one import cycle among *sources*, by module name. Imports in functions count, type-only imports do not."""
+    graph = {}
+    for module, source in sources.items():
+        names = {found.name for found in imports(source, module, type_only=False)}
+        graph[module] = {name if name in sources else name.rpartition(".")[0] for name in names} & sources.keys()
+    try:
+        TopologicalSorter(graph).prepare()
+    except CycleError as error:
+        return list(error.args[1])
+    return []
+
+
+def test_the_product_has_no_import_cycle() -> None:
+    product = modules("fabfile", "parsers", "pvefleet")
+    assert import_cycle({module: source for source, module, is_package in product if not is_package}) == []
+
+
+def test_a_cycle_through_an_import_in_a_function_is_found() -> None:
+    sources = {"app.first": "from app.second import name", "app.second": "def late():\n    from app import first"}
+    assert set(import_cycle(sources)) == sources.keys()
+
+
+def test_a_type_only_import_makes_no_cycle() -> None:
+    sources = {"app.first": "import app.second", "app.second": "if TYPE_CHECKING:\n    import app.first"}
+    assert import_cycle(sources) == []
 
 
 def test_parsers_and_judgement_touch_nothing_of_the_world() -> None:

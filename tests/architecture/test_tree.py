@@ -19,12 +19,6 @@ ROOT = Path(__file__).parents[2]
 PRODUCT = ("fabfile", "parsers", "pvefleet", "lab", "tasks.py")
 
 LONGEST = 400
-LONGER = {
-    # What an operator types about a thing stands where its name says, and nothing else does: no logic, only tasks.
-    "fabfile/cluster.py": 900,
-    "fabfile/ha.py": 510,
-}
-"""Modules that may be longer, and how long: each needs a reason beside it."""
 
 TASK_MODULES = frozenset({"cluster", "ha", "replication", "snapshot", "guest", "node", "run", "runbook"})
 FILLED_INITS = frozenset({"fabfile/__init__.py", "parsers/__init__.py"})
@@ -59,11 +53,7 @@ def relative(path: Path) -> str:
 
 def test_modules_stay_short() -> None:
     lengths = {relative(path): len(path.read_text().splitlines()) for path in product_modules()}
-    assert {name: lines for name, lines in lengths.items() if lines > LONGER.get(name, LONGEST)} == {}
-
-
-def test_a_module_that_may_be_longer_is_longer() -> None:
-    assert [name for name in LONGER if len((ROOT / name).read_text().splitlines()) <= LONGEST] == []
+    assert {name: lines for name, lines in lengths.items() if lines > LONGEST} == {}
 
 
 def test_init_files_are_empty_but_for_the_two_indexes() -> None:
@@ -82,7 +72,8 @@ def test_tests_are_no_package() -> None:
 
 def test_fabfile_holds_the_task_modules_and_nothing_else() -> None:
     inside = {path.relative_to(ROOT / "fabfile").as_posix() for path in FILES if (ROOT / "fabfile") in path.parents}
-    assert inside <= {f"{name}.py" for name in TASK_MODULES | {"__init__"}}
+    nouns = {re.sub(r"(_[a-z]+)?\.py$", "", name) for name in inside - {"__init__.py"}}
+    assert nouns == TASK_MODULES
 
 
 def machine_traces(text: str) -> list[str]:

@@ -1,0 +1,119 @@
+"""Build the fleet of a task from the inventory and the selected nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+
+from pvefleet.app.scope import Targets, choose, with_unlisted
+from pvefleet.app.task_definition import TaskDefinition, task_path, usage
+from pvefleet.core.errors import UsageError
+from pvefleet.core.inventory import MOST_SECONDS, ClusterEntry, NodeEntry
+from pvefleet.core.node import Node
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.fleet.places import typed_path
+from pvefleet.fleet.waiting import Waits
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """The nodes that a task acts on, and the connection options that override hosts.toml.
+
+    Attributes:
+        hosts: the value of ``-H``, or None.
+        nodes: the task's node arguments, comma-separated.
+        identity: the value of ``-i``, or None. It overrides hosts.toml, as it overrides ssh_config for ssh.
+        connect_seconds: the value of ``--connect-timeout``, or None.
+        remainder: the text after ``--``.
+    """
+
+    hosts: str | None = None
+    nodes: str = ""
+    identity: str | None = None
+    connect_seconds: int | None = None
+    remainder: str = ""
+
+
+def fleet_for_task(base: Fleet, task: TaskDefinition, selection: Selection) -> Fleet:
+    """Return the fleet that *task* acts on. *base* provides the inventory and environment, and has no nodes yet."""
+    assert base.inventory is not None
+    if task.targets is not Targets.CLUSTERS:
+        return _cluster_fleet(base, task, selection)
+    if selection.hosts:
+        raise UsageError(f"{task_path(task)} always covers all clusters", hint="omit -H")
+    selections = (replace(selection, hosts=f"@{cluster.name}", nodes="") for cluster in base.inventory.clusters)
+    return replace(base, clusters=tuple(_cluster_fleet(base, task, each) for each in selections))
+
+
+def _cluster_fleet(base: Fleet, task: TaskDefinition, selection: Selection) -> Fleet:
+    """Return the fleet of the one cluster that *selection* refers to."""
+    from pvefleet.fleet.inventory import select
+
+    assert base.inventory is not None
+    inventory, hosts = base.inventory, selection.hosts
+    unlisted_names: tuple[str, ...] = ()
+    named = selection.nodes or hosts
+    if task.gone:
+        inventory, unlisted_names = with_unlisted(inventory, named or "")
+    # A task that requires a node name may be destructive, so no similar name is suggested after a typo.
+    by_name = partial(select, guess=task.targets is Targets.ANY)
+    cluster, chosen = choose(inventory, named, task.targets, usage(task), by_name)
+    if selection.nodes and hosts and set(by_name(inventory, hosts.split(","))) != set(chosen):
+        message = f"{task_path(task)}: the node arguments {selection.nodes} conflict with -H {hosts}"
+        raise UsageError(message, hint="give the nodes either as arguments or with -H")
+    cluster = _with_overrides(cluster, selection)
+    entries, policy = cluster.nodes, cluster.policy
+    targets = tuple(next(entry for entry in entries if entry.name == target.name) for target in chosen)
+    clusters = tuple(cluster if other.name == cluster.name else other for other in inventory.clusters)
+    inventory = replace(inventory, clusters=clusters)
+    listed = tuple(entry for entry in entries if entry.name not in unlisted_names)
+
+    def open_nodes(selected: Sequence[NodeEntry], *, preconnect: bool = False) -> tuple[Node, ...]:
+        if base.stands_on:
+            from pvefleet.fleet.ssh.system_node import SystemSshNode
+
+            timeout = policy.connect_seconds
+            return tuple(SystemSshNode(entry, inventory, timeout, sudo=not task.as_login) for entry in selected)
+        from pvefleet.fleet.ssh.connect import ssh_nodes
+
+        nodes = ssh_nodes(selected, inventory, passphrase=base.passphrase, peers=listed, sudo=not task.as_login)
+        for node in nodes[: policy.parallel] if preconnect else ():
+            node.wake()
+        return nodes
+
+    nodes = open_nodes(listed, preconnect=task.wakes) if task.connects else ()
+    if base.stands_on:
+        from pvefleet.fleet.local import LocalNode
+
+        nodes = tuple(LocalNode(node.name) if node.name == base.stands_on else node for node in nodes)
+    if unlisted_names:
+        from pvefleet.fleet.skipped_node import unlisted
+
+        nodes += tuple(map(unlisted, unlisted_names))
+
+    return replace(
+        base,
+        cluster=cluster.name,
+        targets=targets,
+        entries=entries,
+        nodes=nodes,
+        policy=policy,
+        inventory=inventory,
+        named=bool(named),
+        remainder=selection.remainder,
+        waits=Waits([node.name for node in nodes] if task.wakes else ()),
+        _open=open_nodes,
+    )
+
+
+def _with_overrides(cluster: ClusterEntry, selection: Selection) -> ClusterEntry:
+    """Return *cluster* with the identity file and the connection timeout of *selection*."""
+    if selection.identity is not None:
+        identity = typed_path(selection.identity)
+        cluster = replace(cluster, nodes=tuple(replace(entry, identity=identity) for entry in cluster.nodes))
+    if seconds := selection.connect_seconds:
+        if not 0 < seconds <= MOST_SECONDS:
+            raise UsageError(f"--connect-timeout must be between 1 and {MOST_SECONDS} seconds, not {seconds}")
+        cluster = replace(cluster, policy=replace(cluster.policy, connect_seconds=float(seconds)))
+    return cluster

@@ -1,0 +1,212 @@
+"""The command-line interface of a task: its arguments, common options and traits. ``task.py`` runs the task."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Mapping, Sequence
+from inspect import Parameter
+from typing import Any
+
+from invoke.parser.argument import Argument
+from invoke.tasks import Task
+
+from pvefleet.app.option_help import ACCEPT_HELP
+from pvefleet.app.scope import Targets
+from pvefleet.core.errors import UsageError
+from pvefleet.core.program import PROGRAM
+from pvefleet.views.output import Output
+
+_MAX_DIGITS = 1000
+_TOP_LEVEL_MODULE = "fabfile"
+"""The module whose tasks belong to no collection."""
+
+NODE_ARGUMENT = "node"
+"""The argument that selects a task's targets: ``cluster.join pve04 pve05``."""
+
+
+class TaskDefinition(Task[Any]):
+    """The declaration of a task that acts on a fleet and returns a report or a procedure.
+
+    Args:
+        name: the name that the operator types, if it differs from the function's name.
+        targets: how many nodes the task acts on.
+        gone: accept nodes that hosts.toml does not list, because they have left the cluster.
+        connects: the task uses connections to the nodes. If false, it can act on nodes that refuse a login.
+        wakes: connect to the nodes while the task's modules are still loading. For tasks that start by reading
+            every node; *reads* and *changes* imply it.
+        reads: the report is built from facts alone, so it can be recorded and replayed.
+        as_login: the task runs a command that the operator typed, as the SSH user in hosts.toml. All other tasks run
+            their commands as root.
+        local: the task can run on a node, with only that node's view.
+        changes: the task returns a procedure, which is planned, confirmed and run.
+        asks_to_apply: only show the plan unless ``--apply`` is given.
+        unattended: the task is run by a timer. It never prompts, waits for other runs, and reports only problems.
+        lists: the report is a list of named items, so ``-o name`` can print the names.
+        pages: the report has an HTML form, which ``--html`` prints.
+        json_alone: the report has no form other than JSON.
+        follows: the task emits events while it runs, so ``--json`` prints JSON lines, with the report last.
+        names: the positional arguments, in order; those with a default are optional. ``node`` selects the
+            targets like ``-H`` if the function has no such parameter, or if *targets* is ONE or NAMED. In the
+            latter case, ``node`` is appended automatically.
+        iterable: the options that can be repeated.
+        also: a second name for an option, by option name.
+        help: the help text of each option.
+    """
+
+    def __init__(
+        self,
+        body: Callable[..., Any],
+        *,
+        name: str | None = None,
+        targets: Targets = Targets.ANY,
+        gone: bool = False,
+        connects: bool = True,
+        wakes: bool = False,
+        reads: bool = False,
+        as_login: bool = False,
+        local: bool = False,
+        changes: bool = False,
+        asks_to_apply: bool = False,
+        unattended: bool = False,
+        lists: bool = False,
+        pages: bool = False,
+        json_alone: bool = False,
+        follows: bool = False,
+        names: Sequence[str] = (),
+        iterable: Sequence[str] = (),
+        also: dict[str, str] | None = None,
+        help: dict[str, str] | None = None,
+    ) -> None:
+        parameters = self.argspec(body).parameters
+        told = targets in (Targets.ONE, Targets.NAMED)
+        self.places = (*names, NODE_ARGUMENT) if told and NODE_ARGUMENT not in names else tuple(names)
+        self._hands_node = NODE_ARGUMENT in parameters
+        self.names_node = NODE_ARGUMENT in self.places and (told or not self._hands_node)
+        super().__init__(
+            body,
+            name=name,
+            positional=self.places,
+            iterable=tuple(iterable),
+            auto_shortflags=False,
+            help=help or {},
+        )
+        without_default = [name for name, one in parameters.items() if one.default is Parameter.empty]
+        self._needed = [name for name in without_default if name not in (*names, *iterable)]
+        self.targets = targets
+        self.gone = gone
+        self.connects = connects
+        self.wakes = wakes or changes or reads
+        self.reads = reads
+        self.as_login = as_login
+        self.local = local
+        self.changes = changes
+        self.asks_to_apply = asks_to_apply
+        self.unattended = unattended
+        self.lists = lists
+        self.pages = pages
+        self.json_alone = json_alone
+        self.follows = follows or changes
+        self.also = {"plan": "dry-run", **(also or {})}
+
+    def get_arguments(self, ignore_unknown_help: bool | None = None) -> list[Argument]:
+        """Return the body's arguments and the common flags."""
+        # Invoke takes each text away with the first call.
+        texts = dict(self.help)
+        arguments = list(super().get_arguments(ignore_unknown_help))
+        self.help = texts
+        if self.names_node:
+            arguments = [one for one in arguments if one.name != NODE_ARGUMENT]
+            arguments.insert(self.places.index(NODE_ARGUMENT), self._node_argument())
+        if self.reads:
+            arguments += [
+                Argument(names=("record",), help="Save the nodes' output in this new directory."),
+                Argument(names=("replay",), help="Read a directory saved with --record instead of the nodes."),
+                Argument(names=("offline",), help="Read a black box or a backup instead of the nodes."),
+                Argument(names=("watch",), help="Refresh at this interval in seconds, until interrupted."),
+            ]
+        if self.changes:
+            if self.asks_to_apply:
+                arguments.append(_flag("apply", "Make the change. Without this option only the plan is shown."))
+            arguments += [
+                _flag("plan", "Show the plan and exit: 0 if it can run, 3 if it is refused."),
+                _flag("yes", "Answer yes to a y/N question."),
+                Argument(names=("confirm",), help="The confirmation text that the plan asks for."),
+                Argument(names=("accept",), kind=list, help=ACCEPT_HELP),
+            ]
+        if self.pages:
+            arguments.append(_flag("html", "Print a self-contained HTML page."))
+        arguments += [
+            _flag("json", "Print JSON: one document, or JSON lines while a change runs."),
+            _flag("wide", "Show all table columns."),
+            Argument(names=("output", "o"), help=f"Output format: {join_with_or(self.outputs)}."),
+        ]
+        for argument in arguments:
+            argument.names += (self.also[argument.names[0]],) if argument.names[0] in self.also else ()
+        return arguments
+
+    def _node_argument(self) -> Argument:
+        text = "The nodes to act on; also given as arguments or with -H."
+        return Argument(names=(NODE_ARGUMENT,), default="", help=text, positional=True)
+
+    def check(self, typed: Mapping[str, Any]) -> None:
+        """Refuse a command line that lacks an option without a default: Invoke demands words alone."""
+        for name in self._needed:
+            if typed[name] is None:
+                hint = f"to list the options: {PROGRAM} {task_path(self)} --help"
+                raise UsageError(f"{task_path(self)} requires --{name}", hint=hint)
+
+    @property
+    def outputs(self) -> tuple[Output, ...]:
+        """What ``-o`` takes."""
+        return (Output.JSON, Output.WIDE, *[Output.NAME] * self.lists, *[Output.HTML] * self.pages)
+
+
+def task_path(task: TaskDefinition) -> str:
+    """Return the name that the operator types for *task*, such as ``cluster.status``.
+
+    The noun is the name of the task's module up to the first underscore: ``cluster_corosync`` has ``cluster`` tasks.
+    """
+    noun = task.__module__.rpartition(".")[2].partition("_")[0]
+    name = task.name.replace("_", "-")
+    return name if noun == _TOP_LEVEL_MODULE else f"{noun}.{name}"
+
+
+def usage(task: TaskDefinition) -> str:
+    """Return its path and its words, with brackets around those that may be left out: ``cluster.logs [NODE...]``."""
+    words = [task_path(task)]
+    for place in task.get_arguments()[: len(task.places)]:
+        word = str(place.name).upper()
+        if place.name == NODE_ARGUMENT and task.names_node:
+            word = f"{word}{'' if task.targets is Targets.ONE else '...'}"
+            words.append(f"[{word}]" if task.targets is Targets.ANY else word)
+        else:
+            words.append(word if place.value is None else f"[{word}]")
+    return " ".join(words)
+
+
+def _flag(name: str, text: str) -> Argument:
+    return Argument(names=(name,), kind=bool, default=False, help=text)
+
+
+def join_with_or(items: Sequence[str]) -> str:
+    """Return two or more *items* as ``a, b or c``."""
+    return f"{', '.join(items[:-1])} or {items[-1]}"
+
+
+def check_typed(arguments: Mapping[str, Any]) -> None:
+    """Refuse what can be neither sent nor counted: bytes that are no text, numbers of thousands of digits.
+
+    ``command`` is for a shell, which may have such numbers.
+    """
+    for name, value in arguments.items():
+        for text in value if isinstance(value, list) else [value]:
+            if not isinstance(text, str):
+                continue
+            if name != "command" and len(text) > _MAX_DIGITS and re.search(rf"\d{{{_MAX_DIGITS}}}", text):
+                raise UsageError(f"--{name} contains a number with more than {_MAX_DIGITS} digits")
+            try:
+                text.encode()
+            except UnicodeEncodeError as error:
+                shown = os.fsencode(text).decode(errors="backslashreplace")
+                raise UsageError(f"an argument is not valid UTF-8: {shown}", hint="no command was run") from error

@@ -1,0 +1,79 @@
+"""Run a change from a timer: wait for other runs, close stale runs, and skip nodes that cannot take part."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+from typing import Any
+
+from pvefleet.app.change import ChangeOptions, Informed, change, site_of
+from pvefleet.app.runs import clean_run, has_left_nothing
+from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.core.errors import NodeUnfit, NotNow
+from pvefleet.core.fingerprint import Whose
+from pvefleet.engine import copies
+from pvefleet.engine.journal import state
+from pvefleet.engine.procedure import Procedure
+from pvefleet.evidence.liveness_monitor import Monitored
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.fleet.skipped_node import among, without_unfit
+from pvefleet.views.present import present_aside
+
+_TIMEOUT = 600.0
+"""Seconds to keep retrying a change that is refused for a transient reason, such as another run."""
+_RETRY_DELAY = 10.0
+
+
+def change_unattended(
+    fleet: Fleet, request: Procedure[Any] | Informed | Monitored, options: ChangeOptions
+) -> PlanReport | RunReport:
+    """Call :func:`change` until it is no longer refused for a transient reason. Each retry collects new facts."""
+    name = (request.procedure if isinstance(request, Informed | Monitored) else request).name
+    fleet = among(fleet, request.look.facts) if isinstance(request, Informed) else fleet
+    deadline = fleet.environment.monotonic() + _TIMEOUT
+    closed: list[str] = []
+    while True:
+        try:
+            return change(fleet, request, options)
+        except NodeUnfit as unfit:
+            fleet = without_unfit(fleet, unfit)
+        except NotNow:
+            if run := close_stale_run(fleet, name, options, skip=closed):
+                closed.append(run)
+            elif fleet.environment.monotonic() >= deadline:
+                raise
+            else:
+                fleet.environment.pause(_RETRY_DELAY)
+        request = request.procedure if isinstance(request, Informed) else request
+
+
+def close_stale_run(fleet: Fleet, name: str, options: ChangeOptions, *, skip: Collection[str] = ()) -> str:
+    """Close one abandoned run that blocks the cluster needlessly. Return its ID, or an empty string if there is none.
+
+    A run of this cluster is stale in three cases:
+
+    * It is a run of the procedure *name* whose process on this workstation was killed. No operator is present to close
+      it, so one reboot would block all later timer runs. Its started steps have ended on the nodes, and the new run
+      performs the remaining steps.
+    * It was killed, has stopped or is stuck, and has left nothing behind.
+    * It is closed, but a node that missed its end has come back with its lease.
+
+    The runs in *skip* were tried before and are ignored.
+    """
+    site = site_of(fleet)
+    known = copies.look(site)
+    for one in known.runs:
+        run, now = one.header.id, state(one.entries)
+        if run in skip or one.judgement.whose is not Whose.OURS:
+            continue
+        broken_off = now is RunState.RUNNING and copies.broken_off(site.folder, run)
+        same = broken_off and one.header.procedure == name
+        ended = broken_off or now in (RunState.STUCK, RunState.STOPPED)
+        missed = one.closed and any(lease.run == run for lease in known.leases)
+        if same or missed or (ended and has_left_nothing(one)):
+            clean_run(fleet, run, replace(options, yes=True), ended=True)
+            present_aside(
+                f"released the stale lease of finished run {run}" if missed else f"closed interrupted run {run}"
+            )
+            return run
+    return ""
