@@ -25,7 +25,7 @@ def list_(c, guests="@all"):
       pvefleet guest.list 100-120,web*,-@node-pve03
       pvefleet guest.list @tag-prod,-@running --json
     """
-    from pvefleet.snapshots.lists_command import list_guests
+    from pvefleet.guests.list_command import list_guests
 
     return list_guests(c.fleet, guests)
 
@@ -84,10 +84,10 @@ def migrate(c, to="", guests=""):
       pvefleet guest.migrate 100,105 pve03
       pvefleet guest.migrate @node-pve01,@running pve02 --plan
     """
-    from pvefleet.failover.command import travel
+    from pvefleet.migration.command import build_migration
     from pvefleet.migration.migrate import Migrate
 
-    return travel(c.fleet, Migrate, to=to, guests=guests)
+    return build_migration(c.fleet, Migrate, to=to, guests=guests)
 
 
 @fleet(names=("guests", "to"), changes=True, help={"to": "The node that has the guests' replicas.", "guests": _GUESTS})
@@ -103,10 +103,10 @@ def switchover(c, to="", guests=""):
 
       pvefleet guest.switchover @node-pve02 pve03
     """
-    from pvefleet.failover.command import travel
+    from pvefleet.migration.command import build_migration
     from pvefleet.migration.migrate import Switchover
 
-    return travel(c.fleet, Switchover, to=to, guests=guests)
+    return build_migration(c.fleet, Switchover, to=to, guests=guests)
 
 
 @fleet(names=("to",), changes=True, help={"to": "The node that is back online.", "guests": _GUESTS})
@@ -124,10 +124,10 @@ def failback(c, to="", guests="@all"):
       pvefleet guest.failback pve02 --plan
       pvefleet guest.failback pve02 --accept FOV-W-0020:100='data not needed'
     """
-    from pvefleet.failover.command import travel
+    from pvefleet.migration.command import build_migration
     from pvefleet.migration.migrate import Failback
 
-    return travel(c.fleet, Failback, to=to, guests=guests)
+    return build_migration(c.fleet, Failback, to=to, guests=guests)
 
 
 @fleet(names=("node",), changes=True, help={"node": "The node that was down.", "guests": _GUESTS})

@@ -30,7 +30,7 @@ def status(c, guests="@all", problems=False):
       pvefleet replication.status 100,web*
       pvefleet -H pve01 replication.status
     """
-    from pvefleet.snapshots.lists_command import list_copies
+    from pvefleet.replication.status_command import list_copies
 
     return list_copies(c.fleet, guests, problems=problems)
 
