@@ -45,7 +45,7 @@ def emergency(_):
     return EmergencyReport()
 
 
-@fleet(targets=Targets.NONE, local=True, names=("code",), help={"code": "A finding code, or a prefix of one."})
+@fleet(targets=Targets.NONE, local=True, positional=("code",), help={"code": "A finding code, or a prefix of one."})
 def explain(_, code):
     """Explain a finding code and its fix.
 
@@ -60,7 +60,7 @@ def explain(_, code):
     return explained(code)
 
 
-@fleet(targets=Targets.NONE, local=True, names=("shell",), help={"shell": "bash, zsh or fish."})
+@fleet(targets=Targets.NONE, local=True, positional=("shell",), help={"shell": "bash, zsh or fish."})
 def completion(_, shell):
     """Print a shell completion script.
 
@@ -78,7 +78,7 @@ def completion(_, shell):
     targets=Targets.NONE,
     local=True,
     json_alone=True,
-    names=("parser",),
+    positional=("parser",),
     help={"parser": "The parser name; ? lists all parsers."},
 )
 def parse(_, parser):

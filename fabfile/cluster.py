@@ -7,7 +7,7 @@ from pvefleet.app.task import fleet
 
 @fleet(
     targets=Targets.NONE,
-    names=("address",),
+    positional=("address",),
     help={
         "address": "Any reachable cluster node: [USER@]HOST[:PORT], or a host from ~/.ssh/config.",
         "user": "The SSH user; default: the user in ~/.ssh/config, or root.",
@@ -50,7 +50,7 @@ def status(c):
     return cluster_status(c.fleet)
 
 
-@fleet(name="list", targets=Targets.CLUSTERS, lists=True, wakes=True)
+@fleet(name="list", targets=Targets.CLUSTERS, lists=True, preconnect=True)
 def list_(c):
     """List all clusters with their worst finding.
 
@@ -113,7 +113,7 @@ def check(c, only="", waivers="", nagios=False):
 
 
 @fleet(
-    names=("node",),
+    positional=("node",),
     reads=True,
     local=True,
     help={
@@ -162,7 +162,7 @@ def exec_(c, command="", timeout=""):
 
 
 @fleet(
-    names=("votes",),
+    positional=("votes",),
     changes=True,
     iterable=("off",),
     help={
@@ -192,7 +192,7 @@ def expected(c, off, votes="", restore=False, hold=False):
 
 
 @fleet(
-    names=("name",),
+    positional=("name",),
     targets=Targets.ONE,
     changes=True,
     iterable=("address",),
@@ -287,7 +287,7 @@ def wizard(c, accept, answers="", language="", plan=False, yes=False):
 
 
 @fleet(
-    names=("node",),
+    positional=("node",),
     local=True,
     help={
         "to": "Also download the backups to a new subdirectory of this directory, outside pvefleet's source tree.",

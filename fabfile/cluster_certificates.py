@@ -24,7 +24,7 @@ def certs(c):
 
 @fleet(
     name="renew-certs",
-    names=("node",),
+    positional=("node",),
     changes=True,
     help={"authority": "Create a new cluster CA first; Proxmox VE never renews it. Requires all nodes."},
 )
@@ -100,7 +100,7 @@ def acme_status(c):
 @fleet(
     name="acme-register",
     changes=True,
-    names=("contact",),
+    positional=("contact",),
     help={
         "contact": "Your email address.",
         "directory": "staging (for tests), production, or the directory URL of another CA.",
@@ -127,7 +127,7 @@ def acme_register(_c, contact, directory="staging", account="", eab=""):
 @fleet(
     name="acme-plugin",
     changes=True,
-    names=("plugin",),
+    positional=("plugin",),
     help={
         "plugin": "The plugin ID.",
         "api": "The DNS provider, as Proxmox VE names it: cf, ovh, gandi_livedns, nsupdate.",

@@ -25,7 +25,7 @@ def corosync(c):
     return corosync_report(c.fleet.facts(Section.HA, Section.SETTINGS))
 
 
-@fleet(name="restart-corosync", names=("node",), changes=True, help={"disarm-ha": _DISARM})
+@fleet(name="restart-corosync", positional=("node",), changes=True, help={"disarm-ha": _DISARM})
 def restart_corosync(c, disarm_ha=False):
     """Restart corosync, one node at a time.
 
@@ -157,7 +157,7 @@ def refresh_node(c):
 
 @fleet(
     name="test-link",
-    names=("node",),
+    positional=("node",),
     changes=True,
     help={
         "link": "The number of the link.",

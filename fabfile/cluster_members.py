@@ -23,7 +23,7 @@ def compare(c):
 
 @fleet(
     targets=Targets.NAMED,
-    gone=True,
+    allow_unlisted=True,
     changes=True,
     iterable=("off",),
     help={
@@ -69,7 +69,7 @@ def reset(c):
 
 
 @fleet(
-    names=("node",),
+    positional=("node",),
     connects=False,
     help={
         "gateway": "Trust this jump host from hosts.toml instead of nodes. Do this before the nodes behind it.",
@@ -101,8 +101,8 @@ def trust(c, gateway="", qnetd="", fingerprint="", yes=False):
 
 
 @fleet(
-    names=("node",),
-    wakes=True,
+    positional=("node",),
+    preconnect=True,
     iterable=("address",),
     help={
         "to": "The cluster to join, or one of its members; default: the nodes' cluster in hosts.toml.",

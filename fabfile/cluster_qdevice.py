@@ -6,7 +6,7 @@ from pvefleet.app.task import fleet
 @fleet(
     name="qdevice-setup",
     changes=True,
-    names=("host",),
+    positional=("host",),
     help={
         "host": "The IP address of a Debian or Ubuntu host outside the cluster.",
         "install": "Install corosync-qdevice on the nodes and corosync-qnetd on the host, if they are missing.",

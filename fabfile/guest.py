@@ -6,7 +6,7 @@ from pvefleet.app.task import fleet
 @fleet(
     lists=True,
     name="list",
-    names=("guests",),
+    positional=("guests",),
     reads=True,
     local=True,
     help={"guests": "Guests to list: 100,200-220,web*,@node-X,@tag-X,@pool-X,@running,@stopped. A leading - excludes."},
@@ -31,7 +31,7 @@ def list_(c, guests="@all"):
 
 
 @fleet(
-    names=("lost",),
+    positional=("lost",),
     changes=True,
     iterable=("off",),
     help={
@@ -66,7 +66,7 @@ _GUESTS = "Guests to select: 100,200-220,web*,@node-X,@tag-X,@pool-X,@running. A
 
 
 @fleet(
-    names=("guests", "to"),
+    positional=("guests", "to"),
     changes=True,
     help={"to": "Target node. Default: any node with enough capacity.", "guests": _GUESTS},
 )
@@ -90,7 +90,9 @@ def migrate(c, to="", guests=""):
     return build_migration(c.fleet, Migrate, to=to, guests=guests)
 
 
-@fleet(names=("guests", "to"), changes=True, help={"to": "The node that has the guests' replicas.", "guests": _GUESTS})
+@fleet(
+    positional=("guests", "to"), changes=True, help={"to": "The node that has the guests' replicas.", "guests": _GUESTS}
+)
 def switchover(c, to="", guests=""):
     """Migrate guests to their replication target.
 
@@ -109,7 +111,7 @@ def switchover(c, to="", guests=""):
     return build_migration(c.fleet, Switchover, to=to, guests=guests)
 
 
-@fleet(names=("to",), changes=True, help={"to": "The node that is back online.", "guests": _GUESTS})
+@fleet(positional=("to",), changes=True, help={"to": "The node that is back online.", "guests": _GUESTS})
 def failback(c, to="", guests="@all"):
     """Move guests back to a node after a failover.
 
@@ -130,7 +132,7 @@ def failback(c, to="", guests="@all"):
     return build_migration(c.fleet, Failback, to=to, guests=guests)
 
 
-@fleet(names=("node",), changes=True, help={"node": "The node that was down.", "guests": _GUESTS})
+@fleet(positional=("node",), changes=True, help={"node": "The node that was down.", "guests": _GUESTS})
 def salvage(c, node="", guests="@all"):
     """Save unreplicated data after a failover.
 

@@ -36,7 +36,7 @@ _OPTIONS = {
 
 
 @fleet(
-    names=("guests",),
+    positional=("guests",),
     changes=True,
     help={"guests": _GUESTS, "state": f"{_STATE} Default: the guest's current state.", **_OPTIONS},
 )
@@ -57,7 +57,7 @@ def add(c, guests, state="", failback=None, max_restart=None, max_relocate=None,
     return guests_command.add(guests, state=state, **options)
 
 
-@fleet(name="set", names=("guests",), changes=True, help={"guests": _GUESTS, "state": _STATE, **_OPTIONS})
+@fleet(name="set", positional=("guests",), changes=True, help={"guests": _GUESTS, "state": _STATE, **_OPTIONS})
 def set_(c, guests, state="", failback=None, max_restart=None, max_relocate=None, comment=None):  # noqa: ARG001
     """Change the state or options of HA resources.
 
@@ -75,7 +75,7 @@ def set_(c, guests, state="", failback=None, max_restart=None, max_relocate=None
     return guests_command.change(guests, state=state, **options)
 
 
-@fleet(names=("guests",), changes=True, help={"guests": _GUESTS})
+@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS})
 def disable(c, guests):  # noqa: ARG001
     """Set HA resources to ignored; guests stay up.
 
@@ -90,7 +90,7 @@ def disable(c, guests):  # noqa: ARG001
     return DisableGuests(guests)
 
 
-@fleet(names=("guests",), changes=True, help={"guests": _GUESTS})
+@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS})
 def enable(c, guests):  # noqa: ARG001
     """Resume HA management of ignored resources.
 
@@ -104,7 +104,7 @@ def enable(c, guests):  # noqa: ARG001
     return EnableGuests(guests)
 
 
-@fleet(names=("guests",), changes=True, help={"guests": _GUESTS})
+@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS})
 def remove(c, guests):  # noqa: ARG001
     """Remove guests from HA without stopping them.
 
@@ -157,7 +157,7 @@ def arm(c, off):
 
 
 @fleet(
-    names=("node", "switch"),
+    positional=("node", "switch"),
     targets=Targets.ONE,
     changes=True,
     help={"switch": "on: move all guests off the node. off: move them back."},
@@ -178,7 +178,7 @@ def maintenance(c, switch):
 _GUEST = "VMID or name of the guest."
 
 
-@fleet(names=("guest", "to"), changes=True, help={"guest": _GUEST, "to": "Target node."})
+@fleet(positional=("guest", "to"), changes=True, help={"guest": _GUEST, "to": "Target node."})
 def migrate(c, guest, to):
     """Migrate an HA resource to another node.
 
@@ -195,7 +195,7 @@ def migrate(c, guest, to):
     return MigrateGuest(guest, target(c.fleet, to))
 
 
-@fleet(names=("guest", "to"), changes=True, help={"guest": _GUEST, "to": "Target node."})
+@fleet(positional=("guest", "to"), changes=True, help={"guest": _GUEST, "to": "Target node."})
 def relocate(c, guest, to):
     """Stop an HA resource and start it elsewhere.
 
@@ -216,7 +216,7 @@ _YES = "Do not ask for confirmation."
 
 
 @fleet(
-    names=("guest",),
+    positional=("guest",),
     follows=True,
     iterable=("accept",),
     help={

@@ -34,7 +34,7 @@ def groups(c):
     return ha_groups_report(c.fleet.facts(Section.HA))
 
 
-@fleet(names=("name",), changes=True, help=HA_RULE_HELP)
+@fleet(positional=("name",), changes=True, help=HA_RULE_HELP)
 def add_rule(
     _c, name, guests="", prefer="", avoid="", together=False, apart=False, strict=False, comment=None, off=False
 ):
@@ -65,7 +65,7 @@ _CHANGES = {
 }
 
 
-@fleet(names=("name",), changes=True, help=_CHANGES)
+@fleet(positional=("name",), changes=True, help=_CHANGES)
 def set_rule(
     _c,
     name,
@@ -100,7 +100,7 @@ def set_rule(
     return rules_command.change(name, rules_command.wish(**words, comment=comment))
 
 
-@fleet(names=("name",), changes=True, help={"name": HA_RULE_HELP["name"]})
+@fleet(positional=("name",), changes=True, help={"name": HA_RULE_HELP["name"]})
 def remove_rule(_c, name):
     """Delete an HA rule; its resources stay in HA.
 
@@ -124,7 +124,7 @@ _GROUP = {
 }
 
 
-@fleet(names=("name",), changes=True, help=_GROUP)
+@fleet(positional=("name",), changes=True, help=_GROUP)
 def add_group(_c, name, guests="", prefer="", avoid="", strict=False, failback="", comment=None):
     """Create an HA group (Proxmox VE 8).
 
@@ -142,7 +142,7 @@ def add_group(_c, name, guests="", prefer="", avoid="", strict=False, failback="
 
 
 @fleet(
-    names=("name",),
+    positional=("name",),
     changes=True,
     help={**_GROUP, **{name: _CHANGES[name] for name in ("add_guests", "drop_guests", "no_strict")}},
 )
@@ -174,7 +174,7 @@ def set_group(
     return rules_command.change_group(name, rules_command.wish(**words, comment=comment))
 
 
-@fleet(names=("name",), changes=True, help={"name": _GROUP["name"]})
+@fleet(positional=("name",), changes=True, help={"name": _GROUP["name"]})
 def remove_group(_c, name):
     """Delete an HA group (Proxmox VE 8).
 

@@ -33,8 +33,8 @@ _ASKING = {"plan": "Show the plan without making changes.", "yes": "Do not ask f
 
 
 @fleet(
-    names=("node",),
-    wakes=True,
+    positional=("node",),
+    preconnect=True,
     help={**_ASKING, "file": "The pvefleet.pyz file to install. Default: the running version."},
 )
 def install(c, file="", plan=False, yes=False):
@@ -55,7 +55,7 @@ def install(c, file="", plan=False, yes=False):
     return on_nodes(c.fleet, file=file, plan=plan, yes=yes)
 
 
-@fleet(names=("node",), wakes=True, help=dict(_ASKING))
+@fleet(positional=("node",), preconnect=True, help=dict(_ASKING))
 def uninstall(c, plan=False, yes=False):
     """Remove everything that node.install installed.
 
@@ -70,7 +70,7 @@ def uninstall(c, plan=False, yes=False):
     return from_nodes(c.fleet, plan=plan, yes=yes)
 
 
-@fleet(wakes=True)
+@fleet(preconnect=True)
 def record(c):
     """Update the nodes' black boxes now.
 
@@ -109,7 +109,7 @@ def evidence(c, confirm="", reason=""):
 
 
 @fleet(
-    names=("node", "action"),
+    positional=("node", "action"),
     targets=Targets.ONE,
     iterable=("accept",),
     help={

@@ -5,7 +5,7 @@ from pvefleet.app.task import fleet
 
 
 @fleet(
-    names=("guests",),
+    positional=("guests",),
     reads=True,
     local=True,
     help={
@@ -65,7 +65,7 @@ def log(c, job=""):
 
 
 @fleet(
-    names=("schedule",),
+    positional=("schedule",),
     targets=Targets.NONE,
     help={
         "schedule": "The calendar event, in quotes: '*/15', 'mon..fri 22:00'.",
@@ -90,7 +90,7 @@ def explain_schedule(c, schedule, zone="", count="5"):
 
 
 @fleet(
-    names=("guest", "target"),
+    positional=("guest", "target"),
     changes=True,
     help={
         "guest": "The guest's VMID.",
@@ -119,7 +119,7 @@ def create(c, guest, target, schedule="", rate="", comment=""):
 
 
 @fleet(
-    names=("job",),
+    positional=("job",),
     changes=True,
     help={
         "job": "The job ID, such as 100-0.",
@@ -143,7 +143,7 @@ def update(c, job, schedule="", rate="", comment=None):
 
 
 @fleet(
-    names=("job", "text"),
+    positional=("job", "text"),
     changes=True,
     help={"job": "The job ID, such as 100-0.", "text": "The new calendar event, in quotes."},
 )
@@ -160,7 +160,7 @@ def schedule(c, job, text):
     return replication_jobs.update(c.fleet, job, schedule=text, rate="", comment=None)
 
 
-@fleet(names=("job",), changes=True, help={"job": "The job ID, such as 100-0."})
+@fleet(positional=("job",), changes=True, help={"job": "The job ID, such as 100-0."})
 def enable(_c, job):
     """Enable a replication job.
 
@@ -176,7 +176,7 @@ def enable(_c, job):
     return EnableJob(job)
 
 
-@fleet(names=("job",), changes=True, help={"job": "The job ID, such as 100-0."})
+@fleet(positional=("job",), changes=True, help={"job": "The job ID, such as 100-0."})
 def disable(_c, job):
     """Disable a replication job.
 
@@ -192,7 +192,7 @@ def disable(_c, job):
 
 
 @fleet(
-    names=("job",),
+    positional=("job",),
     changes=True,
     help={
         "job": "The job ID, such as 100-0.",
@@ -217,7 +217,7 @@ def delete(_c, job, keep=False, forget=False):
     return replication_jobs.delete(job, keep=keep, forget=forget)
 
 
-@fleet(names=("job",), changes=True, help={"job": "The job ID, such as 100-0."})
+@fleet(positional=("job",), changes=True, help={"job": "The job ID, such as 100-0."})
 def run(_c, job):
     """Run a replication job now and wait for it.
 
@@ -234,7 +234,7 @@ def run(_c, job):
 
 
 @fleet(
-    names=("file",),
+    positional=("file",),
     changes=True,
     help={
         "file": "A TOML file of [[copies]] tables.",

@@ -20,7 +20,7 @@ def list_(c):
     return list_runs(c.fleet)
 
 
-@fleet(names=("run",))
+@fleet(positional=("run",))
 def show(c, run=""):
     """Show the steps of a run and what to do next.
 
@@ -35,7 +35,7 @@ def show(c, run=""):
     return show_run(c.fleet, run)
 
 
-@fleet(names=("run",), pages=True)
+@fleet(positional=("run",), pages=True)
 def report(c, run=""):
     """Show a run's timeline and quorum state.
 
@@ -50,7 +50,7 @@ def report(c, run=""):
 
 
 @fleet(
-    names=("run",),
+    positional=("run",),
     follows=True,
     help={"yes": _YES, "confirm": "The confirmation text that the run needs, such as 'pve02 is off' or '3 done'."},
 )
@@ -74,7 +74,7 @@ def resume(c, run="", yes=False, confirm=""):
     return resume_run(c.fleet, run, ChangeOptions(yes=yes, confirm=confirm, as_json=c.as_json), c.commands)
 
 
-@fleet(names=("run",), follows=True, help={"yes": _YES})
+@fleet(positional=("run",), follows=True, help={"yes": _YES})
 def undo(c, run="", yes=False):
     """Undo the changes of a run.
 
@@ -91,7 +91,7 @@ def undo(c, run="", yes=False):
     return undo_run(c.fleet, run, ChangeOptions(yes=yes, as_json=c.as_json))
 
 
-@fleet(names=("run",))
+@fleet(positional=("run",))
 def pause(c, run):
     """Pause a run before its next step.
 

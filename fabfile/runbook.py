@@ -23,7 +23,7 @@ def list_(c, language=""):
     return list_runbooks(c.fleet, language)
 
 
-@fleet(names=("name",), reads=True, iterable=("set", "accept"), help=_NAME | _SET | _ACCEPT | _LANGUAGE)
+@fleet(positional=("name",), reads=True, iterable=("set", "accept"), help=_NAME | _SET | _ACCEPT | _LANGUAGE)
 def show(c, name, set, accept, language=""):
     """Show a runbook, filled in for this cluster.
 
@@ -38,8 +38,8 @@ def show(c, name, set, accept, language=""):
 
 
 @fleet(
-    names=("name",),
-    wakes=True,
+    positional=("name",),
+    preconnect=True,
     follows=True,
     iterable=("set", "accept"),
     help=_NAME
@@ -72,7 +72,7 @@ def run(c, name, set, accept, language="", plan=False, yes=False):
 
 @fleet(
     name="print",
-    names=("name",),
+    positional=("name",),
     reads=True,
     pages=True,
     iterable=("set", "accept"),
@@ -94,7 +94,7 @@ def print_(c, name, set, accept, language=""):
     return paper(c.fleet, name, settings=set, language=language, accept=accept)
 
 
-@fleet(names=("name",), connects=False, help=dict(_NAME))
+@fleet(positional=("name",), connects=False, help=dict(_NAME))
 def lint(c, name=""):
     """Check runbooks for errors.
 
@@ -116,7 +116,7 @@ def lint(c, name=""):
     return look(c.fleet, c.commands, name)
 
 
-@fleet(names=("name",), wakes=True, iterable=("set",), help=_NAME | _SET)
+@fleet(positional=("name",), preconnect=True, iterable=("set",), help=_NAME | _SET)
 def rehearse(c, name, set):
     """Rehearse a runbook on a local lab.
 

@@ -8,7 +8,7 @@ _WAIT = "Maximum seconds to wait for a guest that is locked or being replicated.
 @fleet(
     lists=True,
     name="list",
-    names=("guests",),
+    positional=("guests",),
     reads=True,
     local=True,
     help={"guests": "Select guests: 100,200-220,web*,@node-X,@tag-X,@pool-X,@running,@stopped; a leading - excludes."},
@@ -34,7 +34,7 @@ def list_(c, guests="@all"):
 
 @fleet(
     changes=True,
-    names=("guests", "name"),
+    positional=("guests", "name"),
     help={
         "guests": "Select guests, as for snapshot.list: 100,200-220,web*,@tag-X,-@node-Y.",
         "name": "The snapshot name, or auto to generate a name with a timestamp.",
@@ -78,7 +78,7 @@ def create(c, guests, name, label="", description="", ram=False, only_running=Fa
 
 @fleet(
     changes=True,
-    names=("guests", "name"),
+    positional=("guests", "name"),
     help={"guests": "Select guests, as for snapshot.list.", "name": "The snapshot name.", "wait": _WAIT},
 )
 def delete(c, guests, name, wait="600"):
@@ -102,8 +102,8 @@ def delete(c, guests, name, wait="600"):
 @fleet(
     changes=True,
     asks_to_apply=True,
-    names=("guests",),
-    also={f"keep-{rule}": rule for rule in ("hourly", "daily", "weekly", "monthly")},
+    positional=("guests",),
+    aliases={f"keep-{rule}": rule for rule in ("hourly", "daily", "weekly", "monthly")},
     help={
         "guests": "Select guests, as for snapshot.list.",
         "keep-last": "Keep the last N snapshots.",
@@ -159,7 +159,9 @@ def prune(
     return snapshots.prune(c.fleet, guests, series=series, numbers=numbers, older_than=older_than, wait=wait)
 
 
-@fleet(changes=True, unattended=True, names=("label",), help={"label": "The snapshot policy's name in hosts.toml."})
+@fleet(
+    changes=True, unattended=True, positional=("label",), help={"label": "The snapshot policy's name in hosts.toml."}
+)
 def apply(c, label):
     """Apply a snapshot policy from hosts.toml.
 
@@ -181,7 +183,7 @@ def apply(c, label):
 
 @fleet(
     changes=True,
-    names=("guest", "name"),
+    positional=("guest", "name"),
     help={
         "guest": "The guest's VMID or name.",
         "name": "The snapshot name.",
@@ -209,7 +211,7 @@ def rollback(c, guest, name, start=False, wait="600"):
     return snapshots.rollback(c.fleet, guest, name, start=start, wait=wait)
 
 
-@fleet(changes=True, names=("guest",), help={"guest": "The guest's VMID or name."})
+@fleet(changes=True, positional=("guest",), help={"guest": "The guest's VMID or name."})
 def unlock(c, guest):
     """Remove a stale lock from a guest.
 
@@ -227,7 +229,7 @@ def unlock(c, guest):
 @fleet(
     reads=True,
     local=True,
-    names=("guest", "name"),
+    positional=("guest", "name"),
     help={
         "guest": "The guest's VMID or name.",
         "name": "The snapshot name.",
@@ -249,7 +251,7 @@ def config(c, guest, name, diff=False):
     return snapshot_config(c.fleet.facts(Section.GUEST_CONFIGS), guest, name, diff=diff)
 
 
-@fleet(reads=True, names=("guests",), help={"guests": "Select guests, as for snapshot.list."})
+@fleet(reads=True, positional=("guests",), help={"guests": "Select guests, as for snapshot.list."})
 def orphans(c, guests="@all"):
     """List orphaned snapshots.
 

@@ -24,7 +24,7 @@ from pvefleet.app.on_node import from_files, of_a_node, this_node, without_nodes
 from pvefleet.app.own_commands import OwnCommands
 from pvefleet.app.scope import CLUSTER, LOCAL, Targets, with_default
 from pvefleet.app.task import FleetTask
-from pvefleet.app.task_definition import NODE_ARGUMENT, check_typed, task_path
+from pvefleet.app.task_definition import NODE_ARGUMENT, check_typed
 from pvefleet.core.errors import ExitCode, PvefleetError, UsageError, worst_exit
 from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.environment import Environment, current
@@ -97,13 +97,13 @@ class FleetExecutor(Executor):
             replay = next((name for name in ("replay", "offline") if call.task.reads and call.kwargs.get(name)), "")
             if call.task.targets is Targets.NONE:
                 if hosts:
-                    raise UsageError(f"{task_path(call.task)} does not act on nodes", hint="omit -H")
+                    raise UsageError(f"{call.task.path} does not act on nodes", hint="omit -H")
                 ours.fleet = without_nodes(current())
             else:
                 words = call.kwargs[NODE_ARGUMENT] if call.task.names_node else ""
                 if call.task.as_login and "command" in call.kwargs and not (command or call.kwargs["command"]):
                     node, *typed = words.split(",")
-                    hint = f"{PROGRAM} {task_path(call.task)} {node or 'NODE'} -- {' '.join(typed) or 'COMMAND'}"
+                    hint = f"{PROGRAM} {call.task.path} {node or 'NODE'} -- {' '.join(typed) or 'COMMAND'}"
                     raise UsageError("the command to run on the nodes must follow --", hint=hint)
                 if replay and (hosts or words):
                     message = f"cannot select nodes with --{replay}: the recording determines which nodes are shown"

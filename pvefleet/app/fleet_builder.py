@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from pvefleet.app.scope import Targets, choose, with_unlisted
-from pvefleet.app.task_definition import TaskDefinition, task_path, usage
+from pvefleet.app.task_definition import TaskDefinition, usage
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import MOST_SECONDS, ClusterEntry, NodeEntry
 from pvefleet.core.node import Node
@@ -41,7 +41,7 @@ def fleet_for_task(base: Fleet, task: TaskDefinition, selection: Selection) -> F
     if task.targets is not Targets.CLUSTERS:
         return _cluster_fleet(base, task, selection)
     if selection.hosts:
-        raise UsageError(f"{task_path(task)} always covers all clusters", hint="omit -H")
+        raise UsageError(f"{task.path} always covers all clusters", hint="omit -H")
     selections = (replace(selection, hosts=f"@{cluster.name}", nodes="") for cluster in base.inventory.clusters)
     return replace(base, clusters=tuple(_cluster_fleet(base, task, each) for each in selections))
 
@@ -54,13 +54,13 @@ def _cluster_fleet(base: Fleet, task: TaskDefinition, selection: Selection) -> F
     inventory, hosts = base.inventory, selection.hosts
     unlisted_names: tuple[str, ...] = ()
     named = selection.nodes or hosts
-    if task.gone:
+    if task.allow_unlisted:
         inventory, unlisted_names = with_unlisted(inventory, named or "")
     # A task that requires a node name may be destructive, so no similar name is suggested after a typo.
     by_name = partial(select, guess=task.targets is Targets.ANY)
     cluster, chosen = choose(inventory, named, task.targets, usage(task), by_name)
     if selection.nodes and hosts and set(by_name(inventory, hosts.split(","))) != set(chosen):
-        message = f"{task_path(task)}: the node arguments {selection.nodes} conflict with -H {hosts}"
+        message = f"{task.path}: the node arguments {selection.nodes} conflict with -H {hosts}"
         raise UsageError(message, hint="give the nodes either as arguments or with -H")
     cluster = _with_overrides(cluster, selection)
     entries, policy = cluster.nodes, cluster.policy
@@ -82,7 +82,7 @@ def _cluster_fleet(base: Fleet, task: TaskDefinition, selection: Selection) -> F
             node.wake()
         return nodes
 
-    nodes = open_nodes(listed, preconnect=task.wakes) if task.connects else ()
+    nodes = open_nodes(listed, preconnect=task.preconnect) if task.connects else ()
     if base.stands_on:
         from pvefleet.fleet.local import LocalNode
 
@@ -102,7 +102,7 @@ def _cluster_fleet(base: Fleet, task: TaskDefinition, selection: Selection) -> F
         inventory=inventory,
         named=bool(named),
         remainder=selection.remainder,
-        waits=Waits([node.name for node in nodes] if task.wakes else ()),
+        waits=Waits([node.name for node in nodes] if task.preconnect else ()),
         _open=open_nodes,
     )
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from pvefleet.app.context import FleetContext
 from pvefleet.app.scope import LOCAL, Targets
-from pvefleet.app.task_definition import TaskDefinition, task_path
+from pvefleet.app.task_definition import TaskDefinition
 from pvefleet.core.errors import UsageError
 from pvefleet.core.formatting import span
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
@@ -70,7 +70,7 @@ def of_a_node(environment: Environment, task: TaskDefinition) -> Environment:
     if not environment.executable("pvecm"):
         raise UsageError(
             "cannot run the command locally: this host is not a Proxmox VE node (pvecm was not found)",
-            hint=f"to connect to the nodes over SSH: {_WORKSTATION_PROGRAM} {task_path(task)}",
+            hint=f"to connect to the nodes over SSH: {_WORKSTATION_PROGRAM} {task.path}",
         )
     return with_node_state(environment)
 
@@ -82,7 +82,7 @@ def this_node(environment: Environment, task: TaskDefinition, named: str = "") -
         UsageError: we stand on no node, or *task* is about another one or needs more than one node can see.
     """
     environment = of_a_node(environment, task)
-    path = task_path(task)
+    path = task.path
     if not task.local and path not in ACTS_ALONE:
         hint = f"run it from a workstation: {_WORKSTATION_PROGRAM} -H NODE {path}"
         raise UsageError(f"{path} requires SSH access to the nodes", hint=hint)

@@ -31,9 +31,9 @@ class TaskDefinition(Task[Any]):
     Args:
         name: the name that the operator types, if it differs from the function's name.
         targets: how many nodes the task acts on.
-        gone: accept nodes that hosts.toml does not list, because they have left the cluster.
+        allow_unlisted: accept nodes that hosts.toml does not list, because they have left the cluster.
         connects: the task uses connections to the nodes. If false, it can act on nodes that refuse a login.
-        wakes: connect to the nodes while the task's modules are still loading. For tasks that start by reading
+        preconnect: connect to the nodes while the task's modules are still loading. For tasks that start by reading
             every node; *reads* and *changes* imply it.
         reads: the report is built from facts alone, so it can be recorded and replayed.
         as_login: the task runs a command that the operator typed, as the SSH user in hosts.toml. All other tasks run
@@ -46,11 +46,11 @@ class TaskDefinition(Task[Any]):
         pages: the report has an HTML form, which ``--html`` prints.
         json_alone: the report has no form other than JSON.
         follows: the task emits events while it runs, so ``--json`` prints JSON lines, with the report last.
-        names: the positional arguments, in order; those with a default are optional. ``node`` selects the
+        positional: the positional arguments, in order; those with a default are optional. ``node`` selects the
             targets like ``-H`` if the function has no such parameter, or if *targets* is ONE or NAMED. In the
             latter case, ``node`` is appended automatically.
         iterable: the options that can be repeated.
-        also: a second name for an option, by option name.
+        aliases: a second name for an option, by option name.
         help: the help text of each option.
     """
 
@@ -60,9 +60,9 @@ class TaskDefinition(Task[Any]):
         *,
         name: str | None = None,
         targets: Targets = Targets.ANY,
-        gone: bool = False,
+        allow_unlisted: bool = False,
         connects: bool = True,
-        wakes: bool = False,
+        preconnect: bool = False,
         reads: bool = False,
         as_login: bool = False,
         local: bool = False,
@@ -73,14 +73,14 @@ class TaskDefinition(Task[Any]):
         pages: bool = False,
         json_alone: bool = False,
         follows: bool = False,
-        names: Sequence[str] = (),
+        positional: Sequence[str] = (),
         iterable: Sequence[str] = (),
-        also: dict[str, str] | None = None,
+        aliases: dict[str, str] | None = None,
         help: dict[str, str] | None = None,
     ) -> None:
         parameters = self.argspec(body).parameters
         told = targets in (Targets.ONE, Targets.NAMED)
-        self.places = (*names, NODE_ARGUMENT) if told and NODE_ARGUMENT not in names else tuple(names)
+        self.places = (*positional, NODE_ARGUMENT) if told and NODE_ARGUMENT not in positional else tuple(positional)
         self._hands_node = NODE_ARGUMENT in parameters
         self.names_node = NODE_ARGUMENT in self.places and (told or not self._hands_node)
         super().__init__(
@@ -92,11 +92,11 @@ class TaskDefinition(Task[Any]):
             help=help or {},
         )
         without_default = [name for name, one in parameters.items() if one.default is Parameter.empty]
-        self._needed = [name for name in without_default if name not in (*names, *iterable)]
+        self._needed = [name for name in without_default if name not in (*positional, *iterable)]
         self.targets = targets
-        self.gone = gone
+        self.allow_unlisted = allow_unlisted
         self.connects = connects
-        self.wakes = wakes or changes or reads
+        self.preconnect = preconnect or changes or reads
         self.reads = reads
         self.as_login = as_login
         self.local = local
@@ -107,7 +107,7 @@ class TaskDefinition(Task[Any]):
         self.pages = pages
         self.json_alone = json_alone
         self.follows = follows or changes
-        self.also = {"plan": "dry-run", **(also or {})}
+        self.option_aliases = {"plan": "dry-run", **(aliases or {})}
 
     def get_arguments(self, ignore_unknown_help: bool | None = None) -> list[Argument]:
         """Return the body's arguments and the common flags."""
@@ -142,7 +142,8 @@ class TaskDefinition(Task[Any]):
             Argument(names=("output", "o"), help=f"Output format: {join_with_or(self.outputs)}."),
         ]
         for argument in arguments:
-            argument.names += (self.also[argument.names[0]],) if argument.names[0] in self.also else ()
+            if alias := self.option_aliases.get(argument.names[0]):
+                argument.names += (alias,)
         return arguments
 
     def _node_argument(self) -> Argument:
@@ -153,8 +154,18 @@ class TaskDefinition(Task[Any]):
         """Refuse a command line that lacks an option without a default: Invoke demands words alone."""
         for name in self._needed:
             if typed[name] is None:
-                hint = f"to list the options: {PROGRAM} {task_path(self)} --help"
-                raise UsageError(f"{task_path(self)} requires --{name}", hint=hint)
+                hint = f"to list the options: {PROGRAM} {self.path} --help"
+                raise UsageError(f"{self.path} requires --{name}", hint=hint)
+
+    @property
+    def path(self) -> str:
+        """The name that the operator types, such as ``cluster.status``.
+
+        The noun is the module's name up to the first underscore: ``cluster_corosync`` contains ``cluster`` tasks.
+        """
+        noun = self.__module__.rpartition(".")[2].partition("_")[0]
+        name = self.name.replace("_", "-")
+        return name if noun == _TOP_LEVEL_MODULE else f"{noun}.{name}"
 
     @property
     def outputs(self) -> tuple[Output, ...]:
@@ -162,19 +173,9 @@ class TaskDefinition(Task[Any]):
         return (Output.JSON, Output.WIDE, *[Output.NAME] * self.lists, *[Output.HTML] * self.pages)
 
 
-def task_path(task: TaskDefinition) -> str:
-    """Return the name that the operator types for *task*, such as ``cluster.status``.
-
-    The noun is the name of the task's module up to the first underscore: ``cluster_corosync`` has ``cluster`` tasks.
-    """
-    noun = task.__module__.rpartition(".")[2].partition("_")[0]
-    name = task.name.replace("_", "-")
-    return name if noun == _TOP_LEVEL_MODULE else f"{noun}.{name}"
-
-
 def usage(task: TaskDefinition) -> str:
     """Return its path and its words, with brackets around those that may be left out: ``cluster.logs [NODE...]``."""
-    words = [task_path(task)]
+    words = [task.path]
     for place in task.get_arguments()[: len(task.places)]:
         word = str(place.name).upper()
         if place.name == NODE_ARGUMENT and task.names_node:
