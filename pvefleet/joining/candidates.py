@@ -1,4 +1,4 @@
-"""Who is to join or to begin a cluster, with which addresses: hosts.toml, and what the command line says otherwise."""
+"""Select the nodes that create or join a cluster and their link addresses, from hosts.toml and ``--address``."""
 
 from __future__ import annotations
 
@@ -11,36 +11,39 @@ from pvefleet.core.inventory import NodeEntry, key_of
 from pvefleet.facts.cluster_facts import ClusterFacts
 
 NO_LINK = "none"
-"""What stands in the place of an address where a node is not to have the link."""
+"""The ``--address`` value that removes a link from a node."""
 _FORM = "example: --address pve04:0=10.77.0.4"
 
 
 def candidates(entries: Sequence[NodeEntry], addresses: Iterable[str] = (), *, votes: int = 1) -> tuple[Candidate, ...]:
-    """Return *entries* as candidates, in their order, with the links that hosts.toml gives them.
+    """Return *entries* as candidates, in the same order, with their links from hosts.toml.
 
-    *addresses* are the values of ``--address``, ``NODE:LINK=IP`` each: what is meant instead; ``none`` leaves the link
-    out.
+    *addresses* are the ``--address`` values, each ``NODE:LINK=IP``. They override hosts.toml, and the address ``none``
+    omits the link.
     """
     links = {entry.name: dict(entry.links) for entry in entries}
     for text in addresses:
-        where, equals, address = (part.strip() for part in text.partition("="))
-        typed, colon, link = where.rpartition(":")
-        name = key_of(typed, entries)
+        node_and_link, equals, address = (part.strip() for part in text.partition("="))
+        typed_name, colon, link = node_and_link.rpartition(":")
+        name = key_of(typed_name, entries)
         if not equals or not colon or not address or not link.isdecimal():
             raise UsageError(f"invalid --address {text!r}: expected NODE:LINK=IP", hint=_FORM)
         if name not in links:
             raise UsageError(f"--address: {name} is not one of the selected nodes ({', '.join(links)})", hint=_FORM)
         links[name][int(link)] = address
     return tuple(
-        Candidate(name, tuple(one for one in sorted(found.items()) if one[1] != NO_LINK), votes)
-        for name, found in links.items()
+        Candidate(name, tuple(pair for pair in sorted(node_links.items()) if pair[1] != NO_LINK), votes)
+        for name, node_links in links.items()
     )
 
 
 def with_own_address(facts: ClusterFacts, chosen: Sequence[Candidate]) -> tuple[Candidate, ...]:
-    """Return *chosen*; one without any link has what its own name resolves to there, as ``pvecm`` takes it."""
+    """Return *chosen* with a default link 0 for nodes without links: the node's resolved hostname, as in ``pvecm``."""
     names = {node.name: node.preflight.names.value for node in facts.responding_nodes if node.preflight}
-    own = {name: resolved[0].addresses for name, resolved in names.items() if resolved}
+    own_addresses = {name: resolved[0].addresses for name, resolved in names.items() if resolved}
     return tuple(
-        replace(one, links=((0, own[one.name][0]),)) if not one.links and own.get(one.name) else one for one in chosen
+        replace(candidate, links=((0, own_addresses[candidate.name][0]),))
+        if not candidate.links and own_addresses.get(candidate.name)
+        else candidate
+        for candidate in chosen
     )

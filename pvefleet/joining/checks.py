@@ -1,7 +1,7 @@
-"""A node on its way into a cluster: may it begin, has it been taken in, does everybody see it as a member?
+"""Findings and gates for a join: whether it may start, and whether every member sees the new node.
 
-``pvecm add`` exits 0 whatever became of it. So the task's own status tells whether to wait on, and the members' views
-decide.
+``pvecm add`` exits 0 even when it fails. The status of the detached task therefore only decides whether to keep
+waiting. Success is decided by the membership that the cluster nodes report.
 """
 
 from __future__ import annotations
@@ -21,52 +21,56 @@ from pvefleet.findings.joining import JOIN_TAKEN_UP, ONLY_MEMBER_MAY_RESET, OWN_
 from pvefleet.joining import preflight, preflight_node, preflight_pairs
 
 TASK = "join"
-"""Name of the detached task on the node that joins."""
+"""Name of the detached task on the joining node."""
 
 _BROKEN = (Standing.HALF_JOINED, Standing.AWAY)
-"""How a node stands whose join broke off: it is mended, and no reason to refuse."""
+"""States of a node whose join was interrupted. Such a join is repaired, not refused."""
 
 
 def findings(
     facts: ClusterFacts, joiners: Sequence[Candidate], pairs: Pairs | None, *, login: str
 ) -> Iterator[Finding]:
-    """Yield what speaks against *joiners* joining, one after another; what a broken join has left is mended.
+    """Yield the findings for joining *joiners* in order. Leftovers of an interrupted join do not block it.
 
-    *facts* are of every node of the cluster in hosts.toml, with PREFLIGHT and HA. *login* is our own public key; empty
-    where it is not known.
+    *facts* cover all of the cluster's nodes in hosts.toml, with PREFLIGHT and HA. *login* is the public key that
+    pvefleet logs in with, or empty if unknown.
     """
-    coming = outside(facts, joiners)
-    if coming and not login:
-        names = ", ".join(one.name for one in coming)
+    pending = outside(facts, joiners)
+    if pending and not login:
+        names = ", ".join(joiner.name for joiner in pending)
         message = f"could not determine the public SSH key that is used to log in to {names}"
-        yield OWN_KEY_UNKNOWN.finding(coming[0].name, message)
-    if coming:
+        yield OWN_KEY_UNKNOWN.finding(pending[0].name, message)
+    if pending:
         yield from only_member_armed(members(facts))
-    broken = [one for one in joiners if standing(facts, one.name) in _BROKEN]
-    if not broken:
+    interrupted = [joiner for joiner in joiners if standing(facts, joiner.name) in _BROKEN]
+    if not interrupted:
         yield from preflight.findings(facts, joiners=joiners, pairs=pairs)
         return
-    for one in broken:
-        half_joined = standing(facts, one.name) is Standing.HALF_JOINED
+    for joiner in interrupted:
+        half_joined = standing(facts, joiner.name) is Standing.HALF_JOINED
         state = "does not have the cluster configuration" if half_joined else "is offline in corosync"
-        message = f"the join of {one.name} is incomplete: the node is in the nodelist, but {state}"
-        yield JOIN_TAKEN_UP.finding(one.name, message)
-    # Who has the cluster's files is finished first, and who has not leaves the nodelist. Each join is judged by that.
-    back = [one for one in joiners if standing(facts, one.name) is Standing.AWAY]
-    then = preflight.unlisted(facts, [one.name for one in broken])
-    yield from preflight.findings(then, joiners=[one for one in joiners if one not in back], pairs=pairs, before=back)
-    for one in back:
-        # It has the cluster's files, and with them its guests.
-        yield from preflight_node.findings(facts, one, may_have_guests=True)
-    if pairs is not None and back:
-        # What lies between the nodes may be why it broke off: then the next try would hang as well.
-        yield from preflight_pairs.findings(facts, pairs, [one.name for one in back])
+        message = f"the join of {joiner.name} is incomplete: the node is in the nodelist, but {state}"
+        yield JOIN_TAKEN_UP.finding(joiner.name, message)
+    # Evaluate the joins as they will run: nodes that have the cluster configuration are completed first, and the other
+    # interrupted nodes are removed from the nodelist.
+    returning = [joiner for joiner in joiners if standing(facts, joiner.name) is Standing.AWAY]
+    cleaned_facts = preflight.unlisted(facts, [joiner.name for joiner in interrupted])
+    yield from preflight.findings(
+        cleaned_facts, joiners=[joiner for joiner in joiners if joiner not in returning], pairs=pairs, before=returning
+    )
+    for joiner in returning:
+        # The node has the cluster's /etc/pve, so it also sees the cluster's guests.
+        yield from preflight_node.findings(facts, joiner, may_have_guests=True)
+    if pairs is not None and returning:
+        # A network fault may have interrupted the join, in which case the retry would hang too.
+        yield from preflight_pairs.findings(facts, pairs, [joiner.name for joiner in returning])
 
 
 def only_member_armed(inside: ClusterFacts) -> Iterator[Finding]:
-    """Yield that the only member would reset itself if the second one did not come up.
+    """Yield a finding if the only member would self-fence should the second node fail to come up.
 
-    *inside* are the facts of the cluster's own nodes alone, with HA; before there is one, of the node that begins it.
+    *inside* holds the facts of the cluster's nodes only, with HA. If the cluster does not exist yet, it holds those of
+    the founding node.
     """
     if len(inside.nodes) == 1 and cluster_health.armed_nodes(inside):
         name = inside.nodes[0].name
@@ -76,65 +80,67 @@ def only_member_armed(inside: ClusterFacts) -> Iterator[Finding]:
 
 
 def outside(facts: ClusterFacts, joiners: Sequence[Candidate]) -> tuple[Candidate, ...]:
-    """Return those that are not members yet, or lack something that only a join would have given them."""
+    """Return the joiners that are not working members yet, or that have no node certificate."""
     return tuple(
-        one for one in joiners if not (works(facts, node=one.name).met and certified(facts, node=one.name).met)
+        joiner
+        for joiner in joiners
+        if not (works(facts, node=joiner.name).met and certified(facts, node=joiner.name).met)
     )
 
 
 def unreached(facts: ClusterFacts, joiners: Sequence[Candidate], pairs: Pairs | None) -> dict[str, list[str]]:
-    """Return the nodes whose API does not take connections from everybody who has still to ask: each with those."""
-    asking = {one.name for one in outside(facts, joiners) if not taken_in(facts, node=one.name).met}
-    found: dict[str, list[str]] = {}
+    """Map each node whose API port is unreachable to the joiners that cannot reach it and are not yet admitted."""
+    not_admitted = {joiner.name for joiner in outside(facts, joiners) if not taken_in(facts, node=joiner.name).met}
+    blocked_sources: dict[str, list[str]] = {}
     for pair in pairs.all if pairs else ():
-        if pair.api is False and pair.source in asking:
-            found.setdefault(pair.target, []).append(pair.source)
-    return found
+        if pair.api is False and pair.source in not_admitted:
+            blocked_sources.setdefault(pair.target, []).append(pair.source)
+    return blocked_sources
 
 
 def may_join(facts: ClusterFacts, *, joiner: Candidate, accepted: Collection[str]) -> Verdict:
-    """Does nothing speak against the node joining, now that it is its turn? *accepted* are ``CODE:SUBJECT``."""
-    for found in preflight.findings(facts, joiners=(joiner,)):
-        taken = found.acceptable and f"{found.code}:{found.subject}" in accepted
-        if not taken and (found.acceptable or found.severity is Severity.CRITICAL):
-            return unmet(f"{found.message} [{found.code}]")
+    """Repeat the pre-checks for *joiner* just before its join. *accepted* lists accepted risks as ``CODE:SUBJECT``."""
+    for finding in preflight.findings(facts, joiners=(joiner,)):
+        is_accepted = finding.acceptable and f"{finding.code}:{finding.subject}" in accepted
+        if not is_accepted and (finding.acceptable or finding.severity is Severity.CRITICAL):
+            return unmet(f"{finding.message} [{finding.code}]")
     return MET
 
 
 def not_half_listed(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Is it not so that the nodelist has the node, which is in no cluster, nor on its way into one?"""
+    """Check that *node* has no stale nodelist entry: listed, but in no cluster and with no join running."""
     if standing(facts, node) is Standing.HALF_JOINED and at_rest(facts, node=node).met:
         return unmet(f"{node} is in the corosync nodelist, but has no cluster configuration")
     return MET
 
 
 def frees_device(facts: ClusterFacts, *, node: str, members: Collection[str]) -> Verdict:
-    """Can a QDevice be removed as far as the node goes, or have the *members* none any more?"""
+    """Check that *node* does not block the removal of a QDevice, or that *members* no longer have a QDevice."""
     return MET if removal.no_device(facts, staying=members).met else not_half_listed(facts, node=node)
 
 
 def half_listed(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Does the nodelist have a node that says itself that it is in no cluster? Then it has quorum with nobody."""
+    """Check that *node* is in the nodelist but reports being in no cluster, so it cannot be part of any quorum."""
     if not_half_listed(facts, node=node).met:
         return unmet(f"could not confirm that {node} is a standalone node with a stale nodelist entry")
     return MET
 
 
 def taken_in(facts: ClusterFacts, *, node: str, task: str = TASK) -> Verdict:
-    """Does the nodelist have the node, and the node the cluster's files? It never will where its task has failed."""
-    seen = _node(facts, node)
-    if not seen.responded:
-        return unmet(f"{node} could not be read: {seen.error.message if seen.error else 'no response'}")
+    """Check that *node* is in the nodelist and has the cluster configuration; fail permanently if *task* failed."""
+    node_facts = _node(facts, node)
+    if not node_facts.responded:
+        return unmet(f"{node} could not be read: {node_facts.error.message if node_facts.error else 'no response'}")
     if standing(facts, node) in (Standing.MEMBER, Standing.AWAY):
         return MET
-    found = task_on(facts, node=node, task=task)
-    if found is not None and found.failure:
-        return failed_permanently(f"{node}: {found.failure}")
-    return unmet(f"{node}: {found.said}" if found and found.said else f"{node} is not in a cluster yet")
+    task_state = task_on(facts, node=node, task=task)
+    if task_state is not None and task_state.failure:
+        return failed_permanently(f"{node}: {task_state.failure}")
+    return unmet(f"{node}: {task_state.said}" if task_state and task_state.said else f"{node} is not in a cluster yet")
 
 
 def come_up(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Has the node come as far as it does by itself: is it a member, or left with an older configuration?"""
+    """Check that the join got as far as it can unaided: *node* is a member, or has an outdated corosync.conf."""
     if outdated(facts, node=node):
         return MET
     verdict = inside(facts, node=node)
@@ -145,40 +151,45 @@ def come_up(facts: ClusterFacts, *, node: str) -> Verdict:
 
 
 def outdated(facts: ClusterFacts, *, node: str) -> bool:
-    """Has the configuration changed during the join, so that corosync on the node refuses to run with what it got?"""
-    seen = _node(facts, node)
-    own = seen.conf_running_file.value
+    """Return whether corosync refuses to run on *node* because corosync.conf changed during the join."""
+    node_facts = _node(facts, node)
+    own_conf = node_facts.conf_running_file.value
     newest = max(
         (
-            one.conf_running_file.value.conf.config_version
-            for one in facts.responding_nodes
-            if one.conf_running_file.value
+            peer.conf_running_file.value.conf.config_version
+            for peer in facts.responding_nodes
+            if peer.conf_running_file.value
         ),
         default=0,
     )
-    return own is not None and seen.quorum.value is None and own.conf.config_version < newest
+    return own_conf is not None and node_facts.quorum.value is None and own_conf.conf.config_version < newest
 
 
 def inside(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Is the node a member by every member's view, with quorum, its links, the one configuration, a writable /etc/pve?
+    """Check that every member sees *node*, with quorum, all of its links, the same configuration and writable pmxcfs.
 
-    A link between others may have been down before.
+    Links between other nodes are ignored, because they may have been down before the join.
     """
     cluster = members(facts)
-    if node not in {one.name for one in cluster.nodes}:
+    if node not in {member.name for member in cluster.nodes}:
         return unmet(f"{node} is not in the cluster yet")
-    mine = (partial(cluster_health.all_links_connected, node=node), partial(cluster_health.pmxcfs_writable, node=node))
-    return first_unmet((cluster_health.all_nodes_are_members, cluster_health.one_config, *mine), cluster)
+    node_checks = (
+        partial(cluster_health.all_links_connected, node=node),
+        partial(cluster_health.pmxcfs_writable, node=node),
+    )
+    return first_unmet((cluster_health.all_nodes_are_members, cluster_health.one_config, *node_checks), cluster)
 
 
 def certified(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Has the node a certificate? What it had before the join is gone with its own /etc/pve."""
-    seen = _node(facts, node).preflight
-    return MET if seen and seen.fingerprint.value else unmet(f"{node} has no node certificate yet")
+    """Check that *node* has a node certificate. The join discards the old one along with the node's /etc/pve."""
+    preflight_facts = _node(facts, node).preflight
+    return (
+        MET if preflight_facts and preflight_facts.fingerprint.value else unmet(f"{node} has no node certificate yet")
+    )
 
 
 def login_works(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Can we still log in there anew?"""
+    """Check that a new SSH login to *node* succeeds."""
     failures = dict(facts.logins)
     if node not in failures:
         return unmet(f"a new SSH login to {node} has not been tested")
@@ -186,7 +197,7 @@ def login_works(facts: ClusterFacts, *, node: str) -> Verdict:
 
 
 def let_in(facts: ClusterFacts, *, node: str, through: str, keys: Collection[str]) -> Verdict:
-    """Does the cluster accept all of these keys, each as type and base64? A node that is in has got over that."""
+    """Check that the cluster authorizes all *keys* (``TYPE BASE64``), or that *node* has already been admitted."""
     if taken_in(facts, node=node).met:
         return MET
     accepted = _accepted(facts, through)
@@ -196,7 +207,7 @@ def let_in(facts: ClusterFacts, *, node: str, through: str, keys: Collection[str
 
 
 def kept_out(facts: ClusterFacts, *, node: str, through: str, key: str) -> Verdict:
-    """Does the cluster not accept the node's key, unless it is a member that works?"""
+    """Check that the cluster does not authorize *key*, unless *node* is a working member."""
     if works(facts, node=node).met:
         return MET
     accepted = _accepted(facts, through)
@@ -206,52 +217,54 @@ def kept_out(facts: ClusterFacts, *, node: str, through: str, key: str) -> Verdi
 
 
 def works(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Is the node a member that can be left alone: quorate, its /etc/pve writable, seen by all others with quorum?
+    """Check that *node* is a working member: quorate, with writable pmxcfs, and seen by all quorate nodes.
 
-    Whatever else ails the cluster, such a node is no leftover of a join.
+    Such a node is not a leftover of a failed join, whatever other problems the cluster has.
     """
-    seen, peer = _node(facts, node), membership(facts).by_name(node)
-    if peer is None or seen.quorum.value is None or not seen.quorum.value.quorate:
+    node_facts, peer = _node(facts, node), membership(facts).by_name(node)
+    if peer is None or node_facts.quorum.value is None or not node_facts.quorum.value.quorate:
         return unmet(f"{node} is not a quorate cluster member")
-    blind = [
-        one.name
-        for one in members(facts).responding_nodes
-        if (view := one.quorum.value) and view.quorate and peer.nodeid not in {member.nodeid for member in view.members}
+    missing_from = [
+        viewer.name
+        for viewer in members(facts).responding_nodes
+        if (view := viewer.quorum.value)
+        and view.quorate
+        and peer.nodeid not in {member.nodeid for member in view.members}
     ]
-    if blind:
-        return unmet(f"{node} is not in the corosync membership of {blind[0]}")
+    if missing_from:
+        return unmet(f"{node} is not in the corosync membership of {missing_from[0]}")
     return cluster_health.pmxcfs_writable(facts, node=node)
 
 
 def not_half_way(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Has the join ended, and is the node either a member that works, or not in the nodelist at all?"""
+    """Check that the join has ended and that *node* is either a working member or not in the nodelist."""
     ended = at_rest(facts, node=node)
     return works(facts, node=node) if ended.met and membership(facts).by_name(node) else ended
 
 
 def at_rest(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Is no join seen to run on the node? One that has died runs none."""
+    """Check that no join task is seen running on *node*. A node that has died passes."""
     task = task_on(facts, node=node, task=TASK)
     return unmet(f"the join of {node} is still running: {task.said}") if task and task.runs else MET
 
 
 def others_together(facts: ClusterFacts, *, others: Collection[str]) -> Verdict:
-    """Do all who were in the cluster before see one another? Then nobody else can have quorum."""
+    """Check that the previous members, *others*, all see each other, so that no other partition can be quorate."""
     ids = {peer.name: peer.nodeid for peer in membership(facts).peers}
     for name in others:
         view = _node(facts, name).quorum.value
         if view is None:
             return unmet(f"corosync on {name} is not responding")
-        away = [one for one in others if ids.get(one) not in {member.nodeid for member in view.members}]
-        if away:
-            return unmet(f"the corosync membership of {name} does not include {', '.join(away)}")
+        missing = [other for other in others if ids.get(other) not in {member.nodeid for member in view.members}]
+        if missing:
+            return unmet(f"the corosync membership of {name} does not include {', '.join(missing)}")
     return MET
 
 
 def _accepted(facts: ClusterFacts, name: str) -> frozenset[str] | None:
-    seen = _node(facts, name).preflight
-    return seen.keys.value.accepted if seen and seen.keys.value else None
+    preflight_facts = _node(facts, name).preflight
+    return preflight_facts.keys.value.accepted if preflight_facts and preflight_facts.keys.value else None
 
 
 def _node(facts: ClusterFacts, name: str) -> NodeFacts:
-    return next(one for one in facts.nodes if one.name == name)
+    return next(node for node in facts.nodes if node.name == name)

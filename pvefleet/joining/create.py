@@ -1,4 +1,4 @@
-"""``cluster.create``: a node begins a cluster. It keeps its guests and its configuration."""
+"""``cluster.create``: create a cluster on one node, which keeps its guests and its configuration."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ from pvefleet.joining.join_commands import member_options
 
 _TASK = "create"
 _SECONDS = 90.0
-"""It takes 5 s, most of which are restarts of corosync and pmxcfs."""
+"""Timeout of ``pvecm create``. It normally takes 5 s, mostly for restarting corosync and pmxcfs."""
 
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on."""
+    """The name of the new cluster."""
 
     cluster: str
 
 
 @dataclass(frozen=True, slots=True)
 class Create(Procedure[Premise]):
-    """Begin a cluster."""
+    """Create a cluster whose only member is ``founder``."""
 
     name: ClassVar[str] = "cluster.create"
     reads: ClassVar[frozenset[Section]] = frozenset({Section.PREFLIGHT, Section.TASKS})
@@ -44,33 +44,26 @@ class Create(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"create a cluster on {self.founder.name}"
 
     def summary_of(self, premise: Premise) -> str:
-        """Return the same with what the plan knows."""
         return f"create cluster {premise.cluster} on {self.founder.name}"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} cluster.preflight"
 
     @property
     def afterwards(self) -> tuple[str, ...]:
-        """What comes next."""
         return (f"To add another node to the cluster: {PROGRAM} -H NODE cluster.join",)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what speaks against it."""
         yield from preflight.founding(facts, founder=self.founder)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return the cluster's name."""
         return Premise(facts.cluster)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the one step."""
         node = self.founder.name
         native = ("pvecm", "create", premise.cluster, *member_options(self.founder))
         yield Lane(
@@ -80,7 +73,7 @@ class Create(Procedure[Premise]):
                     title=f"create cluster {premise.cluster} on {node}",
                     reads=frozenset({Section.TASKS}),
                     gate=(partial(idle, node=node, task=_TASK),),
-                    # What starts it looks once more whether an earlier one still runs.
+                    # The start command checks again that no earlier task is still running.
                     allow_cached_facts=True,
                     act=(detached.start(node, _TASK, native, seconds=_SECONDS),),
                     done=(partial(joining.taken_in, node=node, task=_TASK),),

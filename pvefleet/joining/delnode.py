@@ -1,9 +1,9 @@
-"""Taking a node out of the nodelist: the one step that every removal ends in, and every join that is taken back.
+"""The step that removes a node from the corosync nodelist, used by every removal and by the undo of a join.
 
-``pvecm delnode`` needs quorum, and its reload counts the votes of the new nodelist. Where more nodes are down, quorum
-is gone again at once. Then Proxmox VE cannot give up its own lock, which keeps the next delnode out for two minutes. So
-the votes are set anew right behind it, and we give up the lock: it is known by its time, and without quorum nobody else
-can have taken it.
+``pvecm delnode`` needs quorum, and its reload recalculates expected votes from the new nodelist. If more nodes are
+down, quorum is lost again immediately. Proxmox VE then cannot release its corosync.conf lock, which blocks the next
+delnode for two minutes. The script therefore lowers expected votes again right afterwards and releases the lock. It
+identifies the lock by its mtime; without quorum, no other process can have acquired it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from pvefleet.facts.section import Section
 from pvefleet.joining import checks as joining
 
 _SECONDS = 240.0
-"""A delnode takes up to 18 s, and somebody else's lock is left over for two minutes at the most."""
+"""Timeout of the script. A delnode takes up to 18 s, and another process's stale lock expires within two minutes."""
 
 _DELNODE = f"""\
 set -u
@@ -31,7 +31,7 @@ writable() {{ [ "$(timeout 5 stat -c %A /etc/pve/local 2>/dev/null)" = lrwxr-xr-
 locked() {{ timeout 5 test -d "$lock"; }}
 listed() {{ timeout 5 grep -q "^[[:space:]]*name:[[:space:]]*$name\\$" /etc/pve/corosync.conf; }}
 enough() {{
-  # Without quorum, and where that was asked for: as many votes are expected as there are.
+  # If requested and the node is not quorate, lower expected votes to the votes that are present.
   [ "$votes" -gt 0 ] || return 0
   timeout 5 corosync-quorumtool -s >/dev/null 2>&1 || timeout 5 corosync-quorumtool -e "$votes"
   tries=40
@@ -42,11 +42,11 @@ enough() {{
   done
 }}
 enough
-# An earlier delnode that was killed may have left it.
+# Release a lock left behind by an earlier delnode that was killed.
 release
 tries=130
 while locked && [ "$tries" -gt 0 ]; do
-  # Somebody else's: Proxmox VE's own way to ask whether it is left over.
+  # Another process holds the lock. Request expiry of a stale lock, as Proxmox VE does.
   timeout 5 touch -d @0 "$lock" 2>/dev/null
   tries=$((tries - 1))
   sleep 1
@@ -63,15 +63,15 @@ exit "$said"
 
 @dataclass(frozen=True, slots=True)
 class Leaving:
-    """Who leaves, and who sees to it.
+    """A node to remove from the nodelist, and the member that removes it.
 
     Attributes:
         through: the member that runs ``pvecm``.
-        staying: the members that must run without it.
-        votes: so many are expected wherever those who stay have no quorum; 0 leaves quorum alone. Only for a caller
-            whose gate proves that nobody else can have it.
-        before: what the votes come to while the nodelist has the node; 0 where nobody has counted.
-        after: and without it.
+        staying: the members that must keep running without the node.
+        votes: the expected votes to set whenever the remaining members lack quorum; 0 never changes them. Use a nonzero
+            value only with a gate that proves that no other partition can be quorate.
+        before: total votes with the node in the nodelist; 0 if not calculated.
+        after: total votes without the node.
     """
 
     node: str
@@ -90,9 +90,9 @@ def delnode_step(
     within: float,
     reads: frozenset[Section] = frozenset(),
 ) -> Step:
-    """Return the step that takes a node out of the nodelist.
+    """Return the step that removes a node from the nodelist.
 
-    The *gate* proves that it may: that the node is off, or has never become a member.
+    *gate* must prove that this is safe: the node is powered off, or never became a member.
     """
     name, votes = leaving.pve_name, leaving.votes
     native = f"pvecm delnode {name}"
@@ -120,9 +120,9 @@ def delnode_step(
 
 
 def clear_step(leaving: Leaving, *, within: float) -> Step:
-    """Return the step that takes the node out, so that it can join again.
+    """Return the step that removes the stale nodelist entry of an incomplete join, so that the node can join again.
 
-    The node itself has to say that it is in no cluster: then it can have quorum with nobody.
+    The node itself must report that it is in no cluster, which proves that it cannot be part of any quorum.
     """
     node = leaving.node
     step = delnode_step(
@@ -141,6 +141,6 @@ def clear_step(leaving: Leaving, *, within: float) -> Step:
 
 
 def unlist_step(leaving: Leaving, *, within: float) -> Step:
-    """Return the same for a QDevice that has to go: without one, a node that is still listed is left to its join."""
+    """Return a :func:`clear_step` that unblocks removing a QDevice. Without a QDevice, the join clears the entry."""
     done = (partial(joining.frees_device, node=leaving.node, members=leaving.staying),)
     return replace(clear_step(leaving, within=within), id=f"unlist/{leaving.node}", done=done)

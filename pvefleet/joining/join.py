@@ -1,8 +1,8 @@
-"""``cluster.join``: nodes join a cluster, one after another, each proven by every member's own view.
+"""``cluster.join``: join nodes to a cluster one at a time, and verify each join on every member.
 
-``pvecm add`` exits 0 whatever became of it, waits for quorum for ever, and takes pmxcfs away for some seconds, with
-root's authorized_keys. So it runs detached, with our own time limit, and over keys that are known before: nothing can
-ask. A join that broke off is taken up where it stands.
+``pvecm add`` exits 0 even when it fails, waits for quorum indefinitely, and stops pmxcfs for a few seconds, which makes
+root's authorized_keys unavailable. It therefore runs detached with a timeout, and keys are exchanged beforehand so that
+it never prompts. An interrupted join resumes from its current state.
 """
 
 from __future__ import annotations
@@ -39,11 +39,11 @@ from pvefleet.joining.restore_qdevice import able, drop_qdevice_step, restore_qd
 
 _LOOK = 5.0
 _READS = frozenset({Section.PREFLIGHT, Section.TASKS})
-"""Of every step alike: then what one has come to is what the next one begins from, without another look."""
+"""Sections that all steps read, so that the facts that verify one step can be reused by the next step's gate."""
 
 
 class Transport(StrEnum):
-    """How a node asks the cluster to take it in."""
+    """The protocol that ``pvecm add`` uses to contact the cluster."""
 
     SSH = "ssh"
     API = "api"
@@ -51,12 +51,12 @@ class Transport(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Newcomer:
-    """A node that is not a member yet.
+    """A node that is not a working member yet.
 
     Attributes:
-        key: the public key of its root, a line of authorized_keys.
-        listed: has the nodelist it already?
-        inside: has it the cluster's files as well, so that it is only finished?
+        key: root's public SSH key, as an authorized_keys line.
+        listed: whether the node is already in the nodelist.
+        inside: whether the node also has the cluster configuration, so that its join only needs to be completed.
     """
 
     candidate: Candidate
@@ -68,15 +68,16 @@ class Newcomer:
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on.
+    """The facts on which the plan of a join depends.
 
     Attributes:
-        through: the member that the nodes ask, with its address, SSH host keys and the fingerprint of its certificate.
-        members: everybody who is in the cluster before.
-        votes: theirs together.
-        newcomers: who is to join, in order, after those that only lack something.
-        device: the QNetd server of a QDevice that is to make way; empty where there is none, or it stays.
-        timers: corosync's, with all of them in the cluster.
+        through: the member that the new nodes contact. The next three fields are its address, SSH host keys and
+            certificate fingerprint.
+        members: the cluster's nodes before the join.
+        votes: the total votes of those members.
+        newcomers: the nodes to join, in order. Nodes whose join only needs to be completed come first.
+        device: the QNetd server of the QDevice to remove for the join; empty if there is no QDevice, or if it is kept.
+        timers: the corosync timers once all nodes have joined.
     """
 
     through: str
@@ -92,15 +93,16 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class Join(Procedure[Premise]):
-    """Let nodes join the cluster that hosts.toml lists them under.
+    """Join nodes to the cluster under which hosts.toml lists them.
 
     Attributes:
-        joiners: in order; who is a member already is skipped.
-        through: the member that is asked; empty for any that has quorum.
-        fingerprint: of the member's certificate, where an operator gives it; it must be the one that is seen.
-        login: our own public key, a line of authorized_keys, lest the cluster's keys lock us out; empty where unknown.
-        redo_qdevice: take a QDevice out for the time, and set it up again where the number of nodes is even then.
-        accepted: the risks that were taken, as ``CODE:SUBJECT``.
+        joiners: the nodes to join, in order. Existing members are skipped.
+        through: the member to contact; empty for any quorate member.
+        fingerprint: the expected fingerprint of that member's certificate, if the operator gave one. It must match.
+        login: pvefleet's public key as an authorized_keys line; empty if unknown. It is authorized cluster-wide so that
+            the join does not lock the operator out.
+        redo_qdevice: remove the QDevice during the join, and set it up again if the new number of nodes is even.
+        accepted: the accepted risks, as ``CODE:SUBJECT``.
     """
 
     name: ClassVar[str] = "cluster.join"
@@ -119,33 +121,30 @@ class Join(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
-        return f"join {', '.join(one.name for one in self.joiners)} to the cluster"
+        return f"join {', '.join(joiner.name for joiner in self.joiners)} to the cluster"
 
     @property
     def nothing_to_do_reason(self) -> str:
-        """Why nothing has to be done, where there is no step."""
-        return f"the cluster already includes {', '.join(one.name for one in self.joiners)}"
+        return f"the cluster already includes {', '.join(joiner.name for joiner in self.joiners)}"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} cluster.status"
 
     @property
     def optional_for_undo(self) -> tuple[str, ...]:
-        """The newcomers: one that died on its way has nothing by which it could hurt the others."""
-        return tuple(one.name for one in self.joiners)
+        """The joining nodes: one that died during its join cannot harm the other nodes."""
+        return tuple(joiner.name for joiner in self.joiners)
 
     @property
     def after_undo(self) -> tuple[str, ...]:
-        """How a node gets rid of files that the join has left."""
-        names = ",".join(one.name for one in self.joiners)
+        """How to remove the cluster configuration that the join left on a node."""
+        names = ",".join(joiner.name for joiner in self.joiners)
         reset = f"{PROGRAM} -H {names} cluster.reset"
         return (f"If a node received cluster configuration but is not a member, reset that node: {reset}",)
 
     def alternatives(self, step: str) -> tuple[str, ...]:
-        """Return how a node begins anew whose join does not come to its end."""
+        """Return how to reset a node and start over if its join cannot be completed."""
         kind, _, node = step.partition("/")
         if kind not in ("join", "finish"):
             return ()
@@ -153,61 +152,65 @@ class Join(Procedure[Premise]):
         return (f"If {node} has already received cluster configuration, reset the node and start over: {restart}",)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what speaks against it: the whole preflight."""
-        for found in joining.findings(facts, self.joiners, self.pairs, login=self.login):
-            if not (self.redo_qdevice and found.code == CLUSTER_HAS_QDEVICE):
-                yield found
+        """Yield the findings of the complete preflight."""
+        for finding in joining.findings(facts, self.joiners, self.pairs, login=self.login):
+            if not (self.redo_qdevice and finding.code == CLUSTER_HAS_QDEVICE):
+                yield finding
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return who joins, and through whom; refuse where something was not read that the commands need."""
-        record, now = cluster_conf(facts), cluster_timers(facts)
-        coming = joining.outside(facts, self.joiners)
-        names = {one.name for one in coming}
-        there = tuple(node for node in members(facts).nodes if node.name not in names)
-        if record is None or now is None or not there:
+        """Return the nodes to join and the member to contact. Refuse if a fact that the commands need is unknown."""
+        record, current_timers = cluster_conf(facts), cluster_timers(facts)
+        pending = joining.outside(facts, self.joiners)
+        names = {joiner.name for joiner in pending}
+        existing = tuple(node for node in members(facts).nodes if node.name not in names)
+        if record is None or current_timers is None or not existing:
             raise Refused(f"no member of cluster {facts.cluster} could be read")
         unreached = joining.unreached(facts, self.joiners, self.pairs) if self.transport is Transport.API else {}
-        seed = self._seed(there, unreached)
+        seed = self._seed(existing, unreached)
         if seed.name in unreached:
-            who = ", ".join(unreached[seed.name])
-            raise Refused(f"{who} cannot reach the API of {seed.name} on TCP port 8006; use --transport ssh instead")
-        known = seed.preflight
-        if known is None or known.keys.value is None or known.fingerprint.value is None:
+            sources = ", ".join(unreached[seed.name])
+            raise Refused(
+                f"{sources} cannot reach the API of {seed.name} on TCP port 8006; use --transport ssh instead"
+            )
+        seed_facts = seed.preflight
+        if seed_facts is None or seed_facts.keys.value is None or seed_facts.fingerprint.value is None:
             raise Refused(f"the SSH keys or the certificate fingerprint of {seed.name} could not be read")
-        if self.fingerprint and self.fingerprint.upper() != known.fingerprint.value:
-            raise Refused(f"--fingerprint does not match the certificate of {seed.name}: {known.fingerprint.value}")
+        if self.fingerprint and self.fingerprint.upper() != seed_facts.fingerprint.value:
+            raise Refused(
+                f"--fingerprint does not match the certificate of {seed.name}: {seed_facts.fingerprint.value}"
+            )
         by_name = {node.name: node for node in facts.nodes}
-        mine = {node.pve_name for node in there}
-        found = (_newcomer(one, by_name[one.name], standing(facts, one.name)) for one in coming)
-        newcomers = tuple(sorted(found, key=lambda one: not one.inside))
+        member_names = {node.pve_name for node in existing}
+        unsorted = (_newcomer(joiner, by_name[joiner.name], standing(facts, joiner.name)) for joiner in pending)
+        newcomers = tuple(sorted(unsorted, key=lambda newcomer: not newcomer.inside))
         return Premise(
             through=seed.name,
             address=_address(seed),
-            host_keys=known.keys.value.host,
-            fingerprint=known.fingerprint.value,
-            members=tuple(node.name for node in there),
-            votes=sum(node.votes for node in record.conf.nodes if node.name in mine),
+            host_keys=seed_facts.keys.value.host,
+            fingerprint=seed_facts.fingerprint.value,
+            members=tuple(node.name for node in existing),
+            votes=sum(node.votes for node in record.conf.nodes if node.name in member_names),
             newcomers=newcomers,
-            device=self._device_in_the_way(record.conf.qdevice, newcomers, len(there) + len(coming)),
-            timers=outlasting(now, timers(configured(record.conf, len(there) + len(coming)))),
+            device=self._device_in_the_way(record.conf.qdevice, newcomers, len(existing) + len(pending)),
+            timers=outlasting(current_timers, timers(configured(record.conf, len(existing) + len(pending)))),
         )
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
-        """Return the nodes that lose their own /etc/pve."""
+        """Return the nodes whose /etc/pve is replaced."""
         names = [newcomer.candidate.name for newcomer in premise.newcomers if not newcomer.inside]
         return (f"/etc/pve on {listed(names)} is replaced with the cluster's configuration",) if names else ()
 
     def _device_in_the_way(self, device: ConfQdevice | None, newcomers: Sequence[Newcomer], nodes: int) -> str:
-        """Return where a QDevice is that is to be redone; finishing who is listed changes no number of *nodes*."""
+        """Return the host of a QDevice that must be redone. Completing a listed node does not change the node count."""
         if device is None or not self.redo_qdevice:
             return ""
-        stays = fits(device, nodes) and all(one.inside for one in newcomers)
+        stays = fits(device, nodes) and all(newcomer.inside for newcomer in newcomers)
         return "" if stays else device.host or ""
 
     def _seed(self, there: tuple[NodeFacts, ...], unreached: Collection[str]) -> NodeFacts:
-        """Return the member that is asked: the one that was named, else the first with quorum, else the first.
+        """Return the member to contact: the requested one, else the first quorate one, else the first that responded.
 
-        One that is *unreached* by a newcomer comes after its like.
+        Among otherwise equal members, those in *unreached*, which a newcomer cannot reach, come last.
         """
         alive = [node for node in there if node.responded and self.through in ("", node.name)]
         alive.sort(key=lambda node: (not (node.quorum.value and node.quorum.value.quorate), node.name in unreached))
@@ -218,29 +221,29 @@ class Join(Procedure[Premise]):
         return alive[0]
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield one lane: two joins at once leave one of them waiting for ever."""
+        """Yield a single lane, because one of two concurrent joins would wait forever."""
         if not premise.newcomers:
             return
         before, after = self._device(premise)
-        inside: list[Step] = []
-        coming: list[Step] = []
+        finish_steps: list[Step] = []
+        join_steps: list[Step] = []
         staying, votes = premise.members, premise.votes
-        for one in premise.newcomers:
-            leaving = Leaving(one.candidate.name, one.pve_name, premise.through, staying, votes)
+        for newcomer in premise.newcomers:
+            leaving = Leaving(newcomer.candidate.name, newcomer.pve_name, premise.through, staying, votes)
             clear = clear_step(leaving, within=premise.timers.rejoin)
-            steps = (clear, self._join(premise, one, leaving), self._finish(premise, leaving.node))
-            (inside if one.inside else coming).extend(steps)
-            staying, votes = (*staying, leaving.node), votes + one.candidate.votes
+            steps = (clear, self._join(premise, newcomer, leaving), self._finish(premise, leaving.node))
+            (finish_steps if newcomer.inside else join_steps).extend(steps)
+            staying, votes = (*staying, leaving.node), votes + newcomer.candidate.votes
         keys = self._keys(premise)
-        # Proxmox VE removes a QDevice only while all of the nodelist are online: who is in it is finished first.
-        first = (keys, *inside, *before) if inside else (*before, keys)
-        yield Lane((*first, *coming, *after))
+        # Proxmox VE removes a QDevice only while all listed nodes are online, so complete their joins first.
+        first = (keys, *finish_steps, *before) if finish_steps else (*before, keys)
+        yield Lane((*first, *join_steps, *after))
 
     def _keys(self, premise: Premise) -> Step:
-        """All at once: each look at the cluster that is saved here is saved for every node."""
-        through, names = premise.through, [one.candidate.name for one in premise.newcomers]
-        keys = {one.candidate.name: one.key for one in premise.newcomers}
-        known = {bare(self.login)} if self.login else set()
+        """Return one step that authorizes the keys of all newcomers, which saves a poll of the cluster per node."""
+        through, names = premise.through, [newcomer.candidate.name for newcomer in premise.newcomers]
+        keys = {newcomer.candidate.name: newcomer.key for newcomer in premise.newcomers}
+        login_keys = {bare(self.login)} if self.login else set()
         return Step(
             id="keys",
             title=f"authorize the SSH keys of {listed(names)}{' and your own key' if self.login else ''} cluster-wide",
@@ -249,7 +252,7 @@ class Join(Procedure[Premise]):
             allow_cached_facts=True,
             act=(commands.accept_keys(through, [*keys.values(), *filter(None, (self.login,))]),),
             done=tuple(
-                partial(joining.let_in, node=name, through=through, keys=(bare(key), *known))
+                partial(joining.let_in, node=name, through=through, keys=(bare(key), *login_keys))
                 for name, key in keys.items()
             ),
             timeout=_LOOK,
@@ -258,7 +261,9 @@ class Join(Procedure[Premise]):
                 title=f"revoke the SSH keys of {listed(names)}, except for nodes that are cluster members",
                 reads=_READS,
                 gate=(partial(cluster_health.pmxcfs_writable, node=through),),
-                act=tuple(commands.forget_key(through, one.key, one.pve_name) for one in premise.newcomers),
+                act=tuple(
+                    commands.forget_key(through, newcomer.key, newcomer.pve_name) for newcomer in premise.newcomers
+                ),
                 done=tuple(
                     partial(joining.kept_out, node=name, through=through, key=bare(key)) for name, key in keys.items()
                 ),
@@ -267,40 +272,43 @@ class Join(Procedure[Premise]):
         )
 
     def _device(self, premise: Premise) -> tuple[tuple[Step, ...], tuple[Step, ...]]:
-        """Return what is done about a QDevice before and after; an odd number of nodes needs none."""
+        """Return the QDevice steps to run before and after the joins. An odd number of nodes needs no QDevice."""
         if not premise.device:
             return (), ()
-        through, within = premise.through, premise.timers.rejoin
-        joiners = [one.candidate for one in premise.newcomers]
-        inside = [one.candidate for one in premise.newcomers if one.inside]
-        there = (*premise.members, *(one.name for one in inside))
-        now = premise.votes + sum(one.votes for one in inside)
-        then = premise.votes + sum(one.votes for one in joiners)
-        # Expected votes are those of the nodes and of the QDevice, which is still there.
+        through, timeout = premise.through, premise.timers.rejoin
+        joiners = [newcomer.candidate for newcomer in premise.newcomers]
+        inside = [newcomer.candidate for newcomer in premise.newcomers if newcomer.inside]
+        current_nodes = (*premise.members, *(candidate.name for candidate in inside))
+        votes_before = premise.votes + sum(candidate.votes for candidate in inside)
+        votes_after = premise.votes + sum(candidate.votes for candidate in joiners)
+        # Expected votes still include the vote of the QDevice.
         cleared = tuple(
-            unlist_step(Leaving(one.candidate.name, one.pve_name, through, there, now + 1), within=within)
-            for one in premise.newcomers
-            if one.listed and not one.inside
+            unlist_step(
+                Leaving(newcomer.candidate.name, newcomer.pve_name, through, current_nodes, votes_before + 1),
+                within=timeout,
+            )
+            for newcomer in premise.newcomers
+            if newcomer.listed and not newcomer.inside
         )
-        title = f"remove the QDevice on {premise.device} (new total: {count(now, 'vote')})"
-        drop = drop_qdevice_step(through, there, within=within, title=title)
-        everybody = (*premise.members, *(one.name for one in joiners))
-        drop = replace(drop, act=(*able(through, everybody, premise.device), *drop.act))
-        again = restore_qdevice_step(through, premise.device, within=within)
-        if len(everybody) % 2:
-            return (*cleared, replace(drop, undo=again)), ()
-        renewed = replace(again, title=f"{again.title} (new total: {then + 1} votes)")
-        return (*cleared, replace(drop, restored_by=again.id)), (renewed,)
+        title = f"remove the QDevice on {premise.device} (new total: {count(votes_before, 'vote')})"
+        drop = drop_qdevice_step(through, current_nodes, within=timeout, title=title)
+        all_nodes = (*premise.members, *(joiner.name for joiner in joiners))
+        drop = replace(drop, act=(*able(through, all_nodes, premise.device), *drop.act))
+        restore = restore_qdevice_step(through, premise.device, within=timeout)
+        if len(all_nodes) % 2:
+            return (*cleared, replace(drop, undo=restore)), ()
+        renewed = replace(restore, title=f"{restore.title} (new total: {votes_after + 1} votes)")
+        return (*cleared, replace(drop, restored_by=restore.id)), (renewed,)
 
     def _join(self, premise: Premise, newcomer: Newcomer, leaving: Leaving) -> Step:
-        """Return the step that lets a node join; its undo takes the node out again, as *leaving* says."""
+        """Return the step that joins a node. Its undo removes the node from the nodelist as described by *leaving*."""
         node = leaving.node
         votes = leaving.votes + newcomer.candidate.votes
         quorum = votes // 2 + 1
         unjoin = delnode_step(
             leaving,
             reads=_READS,
-            # Where the others have lost quorum by the join, they are given it back first: they all see one another.
+            # If the join cost the members their quorum, restore it first. This is safe if they all see each other.
             gate=(partial(joining.at_rest, node=node), partial(joining.others_together, others=leaving.staying)),
             within=premise.timers.rejoin,
         )
@@ -328,25 +336,25 @@ class Join(Procedure[Premise]):
 
     def _commands(self, premise: Premise, candidate: Candidate) -> tuple[Command, ...]:
         node, address = candidate.name, premise.address
-        look, key = commands.look_again(premise.through), bare(self.login)
+        precheck, key = commands.look_again(premise.through), bare(self.login)
         options = member_options(candidate)
         if self.transport is Transport.SSH:
             native = ("pvecm", "add", address, "--use_ssh", "1", *options)
-            return look, commands.know_host(node, address, premise.host_keys), commands.add(node, native, key=key)
+            return precheck, commands.know_host(node, address, premise.host_keys), commands.add(node, native, key=key)
         native = ("pvecm", "add", address, "--fingerprint", premise.fingerprint, *options)
-        return look, commands.add(node, native, key=key, typed=f"Password of root on {premise.through}")
+        return precheck, commands.add(node, native, key=key, typed=f"Password of root on {premise.through}")
 
     def _finish(self, premise: Premise, node: str) -> Step:
-        more = (commands.accept_keys(premise.through, (self.login,)),) if self.login else ()
+        authorize_login = (commands.accept_keys(premise.through, (self.login,)),) if self.login else ()
         return Step(
             id=f"finish/{node}",
             title=f"complete the join of {node}: update corosync.conf, certificates and SSH keys",
-            # Its authorized_keys are the cluster's now.
+            # The node now uses the cluster's authorized_keys, so test the login again.
             reads=_READS | {Login(node)},
             gate=(partial(joining.taken_in, node=node),),
             allow_cached_facts=True,
-            act=(commands.finish(node, premise.address, premise.host_keys, key=bare(self.login)), *more),
-            done=tuple(partial(one, node=node) for one in (joining.inside, joining.certified, joining.login_works)),
+            act=(commands.finish(node, premise.address, premise.host_keys, key=bare(self.login)), *authorize_login),
+            done=tuple(partial(check, node=node) for check in (joining.inside, joining.certified, joining.login_works)),
             timeout=premise.timers.rejoin,
         )
 
@@ -363,11 +371,13 @@ def _newcomer(candidate: Candidate, node: NodeFacts, place: Standing) -> Newcome
 
 
 def _address(node: NodeFacts) -> str:
-    """Return the address by which nodes know a member: what its name resolves to there, else that of its first link."""
-    seen = node.members.value
-    own = next((one.ip for one in seen.nodes if one.name == node.pve_name), None) if seen else None
+    """Return a member's address: its resolved hostname, or else the address of its first corosync link."""
+    member_list = node.members.value
+    own_ip = (
+        next((member.ip for member in member_list.nodes if member.name == node.pve_name), None) if member_list else None
+    )
     conf = node.conf_running_file.value
-    links = next((one.addresses for one in conf.conf.nodes if one.name == node.pve_name), ()) if conf else ()
-    if own is None and not links:
+    links = next((entry.addresses for entry in conf.conf.nodes if entry.name == node.pve_name), ()) if conf else ()
+    if own_ip is None and not links:
         raise Refused(f"could not determine the IP address of {node.name}")
-    return own or links[0][1]
+    return own_ip or links[0][1]

@@ -1,4 +1,4 @@
-"""What a join runs on the nodes: keys first, so that nothing asks; ``pvecm add`` detached; what it left undone."""
+"""The commands of a join: exchange keys so that nothing prompts, run ``pvecm add`` detached, and complete the join."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pvefleet.facts.detached import UNIT
 from pvefleet.joining.checks import TASK
 
 JOIN_SECONDS = 150.0
-"""A join takes 12 s; one that still waits for quorum after this long does not get it."""
+"""Timeout of ``pvecm add``. A join takes 12 s; one that is still waiting for quorum after this long will not get it."""
 _KEYS_SECONDS = 20.0
 _FINISH_SECONDS = 180.0
 
@@ -20,10 +20,10 @@ _ACCEPT = f"""\
 set -u
 umask 077
 file=/etc/pve/priv/authorized_keys
-# Read whole, or there is none: whoever is left out of the new file is locked out of every node.
+# Read the complete file, unless it does not exist: a key that is dropped is locked out of every node.
 whole() {{ timeout 5 {READ_WHOLE} if="$file" 2>/dev/null; }}
 before=$(whole) || timeout 5 test ! -e "$file" || exit 1
-# What has just been made may be taken for empty, for a second.
+# A newly created file can appear empty for up to a second.
 if [ -z "$before" ] && timeout 5 test -e "$file"; then sleep 1.1; before=$(whole) || exit 1; fi
 after=$before
 for line in "$@"; do
@@ -44,10 +44,10 @@ file=/etc/pve/priv/authorized_keys
 whole() {{ timeout 5 {READ_WHOLE} if="$1"; }}
 conf=$(whole /etc/pve/corosync.conf) && [ -n "$conf" ] || exit 1
 printf '%s\\n' "$conf" | grep -q "^[[:space:]]*name:[[:space:]]*$2\\$"
-# 0: it is a member; more than 1: nobody knows.
+# grep status 0: the node is a member, so keep its key. Above 1: unknown.
 case $? in 0) exit 0 ;; 1) ;; *) exit 1 ;; esac
 keys=$(whole "$file") || exit 1
-# 0: something is left.
+# Replace the file only if grep succeeds, which means that at least one line remains.
 printf '%s\\n' "$keys" | grep -vF "$1" >"$file.pvefleet" && timeout 5 mv -T "$file.pvefleet" "$file" && exit
 rm -f "$file.pvefleet"
 exit 1
@@ -68,7 +68,7 @@ for pin in "$@"; do
   grep -qsxF "$address $pin" /root/.ssh/known_hosts || printf '%s %s\\n' "$address" "$pin" >>/root/.ssh/known_hosts
 done
 """
-"""Shell text: an address and its host keys become known to root."""
+"""Shell fragment that adds an address and its host keys to root's known_hosts."""
 
 _KNOW = f"""\
 set -u
@@ -87,14 +87,14 @@ open_spare() {
     (umask 077; mkdir -p /root/.ssh; printf '%s pvefleet-join\\n' "$key" >>"$spare")
 }
 close_spare() {
-  # Not before the usual way in is open again.
+  # Remove the fallback key only after the regular authorized_keys accepts it again.
   if [ -n "$key" ] && [ -e "$spare" ] && grep -qsF "$key" /root/.ssh/authorized_keys; then
     (umask 077; grep -vxF "$key pvefleet-join" "$spare" >"$spare.new")
     case $? in 0) mv "$spare.new" "$spare" ;; 1) rm -f "$spare" "$spare.new" ;; *) rm -f "$spare.new" ;; esac
   fi
 }
 """
-"""Shell text: root's authorized_keys is a link into /etc/pve. While that is away, a file of the node lets us in."""
+"""Shell functions for a fallback login through authorized_keys2 while /etc/pve, and so authorized_keys, is down."""
 
 _ADD = f"""\
 set -u
@@ -110,7 +110,7 @@ set -u
 {_SPARE}{_PIN}own=/etc/corosync/corosync.conf
 open_spare
 if ! systemctl is-active --quiet corosync; then
-  # The cluster's configuration has changed during the join: corosync ends where its own is older than the others'.
+  # corosync.conf changed during the join, and corosync exits if its copy is older than that of the other nodes.
   (umask 022; timeout 20 ssh -o BatchMode=yes "root@$address" \\
     {READ_WHOLE} if=/etc/pve/corosync.conf >"$own.pvefleet" </dev/null) &&
     corosync -t -c "$own.pvefleet" && sync "$own.pvefleet" && mv -T "$own.pvefleet" "$own"
@@ -124,7 +124,7 @@ until [ "$(timeout 5 stat -c %A /etc/pve/local 2>/dev/null)" = lrwxr-xr-x ]; do
   [ "$tries" -gt 0 ] || {{ echo "/etc/pve is not writable"; exit 1; }}
   sleep 1
 done
-# A pvecm that has waited for quorum goes on by itself.
+# A pvecm add that was waiting for quorum now continues. Give it time to finish.
 tries=30
 while [ "$tries" -gt 0 ] && systemctl is-active --quiet {UNIT}{TASK}; do
   tries=$((tries - 1))
@@ -137,19 +137,19 @@ close_spare
 
 
 def member_options(candidate: Candidate) -> tuple[str, ...]:
-    """Return the links and votes of a node, as ``pvecm create`` and ``pvecm add`` take them."""
-    links = (word for link, address in candidate.links for word in (f"--link{link}", address))
+    """Return the link and vote options of *candidate* for ``pvecm create`` and ``pvecm add``."""
+    links = (argument for link, address in candidate.links for argument in (f"--link{link}", address))
     return (*links, *(("--votes", str(candidate.votes)) if candidate.votes != 1 else ()))
 
 
 def accept_keys(through: str, lines: Sequence[str]) -> Command:
-    """Return the command that lets keys log in to the cluster, as lines of authorized_keys."""
+    """Return the command that adds *lines* to the cluster-wide authorized_keys."""
     note = "add to /etc/pve/priv/authorized_keys: " + ", ".join(_label(line) for line in lines)
     return Command(through, ("/bin/sh", "-c", _ACCEPT, "pvefleet-accept", *lines), _KEYS_SECONDS, note=note)
 
 
 def forget_key(through: str, line: str, pve_name: str) -> Command:
-    """Return the command that takes a node's key out again, unless the nodelist has the node."""
+    """Return the command that revokes a node's key, unless the node is in the nodelist."""
     note = f"remove from /etc/pve/priv/authorized_keys: {_label(line)}"
     return Command(
         through, ("/bin/sh", "-c", _FORGET, "pvefleet-forget", bare(line), pve_name), _KEYS_SECONDS, note=note
@@ -157,33 +157,34 @@ def forget_key(through: str, line: str, pve_name: str) -> Command:
 
 
 def look_again(through: str) -> Command:
-    """Return the command that refuses unless the member can take somebody in right now.
+    """Return the command that refuses unless the member *through* can accept a join right now.
 
-    It comes first, so that a member's journal has the join as well: the newcomer may die with its own.
+    It runs first so that the join is also recorded in a member's run journal: the newcomer's is lost if that node dies.
     """
     note = "check that /etc/pve is writable and corosync.conf is not locked"
     return Command(through, ("/bin/sh", "-c", _LOOK, "pvefleet-look"), _KEYS_SECONDS, note=note, may_refuse=True)
 
 
 def know_host(node: str, address: str, keys: Sequence[str]) -> Command:
-    """Return the command that pins a member's host keys on a node, and refuses unless root can log in there unasked."""
+    """Return the command that pins *keys* on *node* and refuses unless root can log in to *address* unprompted."""
     argv = ("/bin/sh", "-c", _KNOW, "pvefleet-know", address, *keys)
     return Command(node, argv, 30.0, note=f"pin the host key; ssh -o BatchMode=yes {address} true", may_refuse=True)
 
 
 def add(node: str, native: Sequence[str], *, key: str, typed: str = "") -> Command:
-    """Return the command that starts ``pvecm add``, whose command line is *native*.
+    """Return the command that starts the ``pvecm add`` command line *native* as a detached task.
 
-    *key* is our own, as type and base64; empty where it is not known.
+    *key* is pvefleet's public key as ``TYPE BASE64``, or empty if unknown.
     """
     argv = ("/bin/sh", "-c", _ADD, "pvefleet-join", key, *native)
     return detached.start(node, TASK, argv, seconds=JOIN_SECONDS, typed=typed, note=" ".join(native))
 
 
 def finish(node: str, address: str, keys: Sequence[str], *, key: str) -> Command:
-    """Return the command that does what a join that broke off has left undone.
+    """Return the command that completes an interrupted join.
 
-    The node gets corosync.conf from the member at *address*, whose host *keys* a join over the API has not needed.
+    The node fetches corosync.conf from the member at *address*. The member's host *keys* are pinned first, because a
+    join through the API has not pinned them.
     """
     note = "update corosync.conf if it is outdated; pvecm updatecerts; restart pveproxy and pvedaemon"
     argv = ("/bin/sh", "-c", _FINISH, "pvefleet-finish", key, address, *keys)
@@ -191,7 +192,7 @@ def finish(node: str, address: str, keys: Sequence[str], *, key: str) -> Command
 
 
 def bare(line: str) -> str:
-    """Return a public key as type and base64, without its comment."""
+    """Return a public key as ``TYPE BASE64``, without its comment."""
     return " ".join(line.split()[:2])
 
 

@@ -1,4 +1,4 @@
-"""Guests of a node that is to leave the cluster: by which steps all of them go, and nobody replicates there then."""
+"""Steps of ``cluster.remove --drain``: migrate all guests off the node and delete replication jobs that target it."""
 
 from __future__ import annotations
 
@@ -20,20 +20,23 @@ from pvefleet.replication.replication_steps import OldJob, Removal, delete_step
 
 EVERYBODY = Wish(all=True)
 _NEW_MANAGER = 300.0
-"""Seconds until HA has another manager, where the node that was switched off had it."""
+"""Seconds for HA to elect a new CRM master if the powered-off node was the master."""
 
 Jobs = tuple[OldJob, ...]
 
 
 def jobs_back(verdicts: GuestVerdicts) -> Iterator[Jobs]:
-    """Yield the jobs that lead to where guests go, and back from there: together those of which that is certain."""
-    ours = tuple(OldJob(one.job, one.off) for one in verdicts.migrations if one.job)
-    yield from ((ours,) if ours else ())
-    yield from ((OldJob(one.job, one.off),) for one in verdicts.by_ha if one.job)
+    """Yield groups of replication jobs that will reverse direction and target the node after the migration.
+
+    Jobs for which this is certain form one group. Each job of a guest that HA places is a group of its own.
+    """
+    certain = tuple(OldJob(migration.job, migration.off) for migration in verdicts.migrations if migration.job)
+    yield from ((certain,) if certain else ())
+    yield from ((OldJob(migration.job, migration.off),) for migration in verdicts.by_ha if migration.job)
 
 
 def emptying(leaving: Leaving, emptied: Emptied, jobs: Sequence[Jobs], *, rests: bool) -> Iterator[Step]:
-    """Yield the steps; *rests*: is the node in maintenance already?"""
+    """Yield the steps that drain the leaving node. *rests* is true if it is already in HA maintenance mode."""
     for step in emptying_steps(emptied, rests=rests):
         if step.id == f"maintenance/{leaving.node}":
             yield replace(step, restored_by=end_maintenance(leaving).id, undo=None, temporary=False)
@@ -48,7 +51,7 @@ def emptying(leaving: Leaving, emptied: Emptied, jobs: Sequence[Jobs], *, rests:
 
 
 def _or_off(facts: ClusterFacts, *, checks: tuple[Check, ...], leaving: Leaving) -> Verdict:
-    """Do the checks hold, or is the node off already, with no guest left there? Its maintenance is over by then."""
+    """Check that *checks* pass, or that the node is already off and owns no guests. Its maintenance is over by then."""
     off = (
         partial(gone, node=leaving.node),
         partial(removal.empty, node=leaving.node, pve_name=leaving.pve_name),
@@ -57,14 +60,14 @@ def _or_off(facts: ClusterFacts, *, checks: tuple[Check, ...], leaving: Leaving)
 
 
 def _not_back(facts: ClusterFacts, *, checks: tuple[Check, ...], jobs: Sequence[str], node: str) -> Verdict:
-    """Do the checks hold, or does none of these jobs lead to the node? HA may have chosen another one than expected."""
+    """Check that *checks* pass, or that none of *jobs* targets *node*: HA may have chosen an unexpected node."""
     view = view_of_record(facts)
-    leads = view is None or any(job.id in jobs and copies_to(view, job) == node for job in view.jobs)
-    return first_unmet(checks, facts) if leads else MET
+    targets_node = view is None or any(job.id in jobs and copies_to(view, job) == node for job in view.jobs)
+    return first_unmet(checks, facts) if targets_node else MET
 
 
 def end_maintenance(leaving: Leaving) -> Step:
-    """Return the step that has HA forget the node's maintenance: once it has left the nodelist nobody can."""
+    """Return the step that disables HA maintenance mode, which is impossible once the node has left the nodelist."""
     step = service_step(leaving.node, leaving.pve_name, leaving.through)
     title = f"disable HA maintenance mode for {leaving.node} before it leaves the nodelist"
     return replace(step, title=title, gate_timeout=_NEW_MANAGER)

@@ -1,4 +1,4 @@
-"""``cluster.create``, ``cluster.join``, ``remove`` and ``reset``: from a command line to the procedure."""
+"""Build the procedures of ``cluster.create``, ``cluster.join``, ``cluster.remove`` and ``cluster.reset``."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from pvefleet.joining.reset_node import ResetNode
 
 
 def create(fleet: Fleet, name: str, *, addresses: Sequence[str], votes: str) -> Informed:
-    """Return the procedure that begins a cluster on the one target."""
+    """Return the procedure that creates a cluster on the single target node."""
     (target,) = fleet.targets
     if name != fleet.cluster:
         raise UsageError(
@@ -35,9 +35,9 @@ def create(fleet: Fleet, name: str, *, addresses: Sequence[str], votes: str) -> 
             hint=f"list the node under the cluster that you want to create: move it to [clusters.{name}.nodes]",
         )
     chosen = candidates((target,), addresses, votes=_votes(votes, least=1))
-    seen = begin(fleet, Create.reads)()
-    (founder,) = with_own_address(seen.facts, chosen)
-    return Informed(Create(founder), seen)
+    polled = begin(fleet, Create.reads)()
+    (founder,) = with_own_address(polled.facts, chosen)
+    return Informed(Create(founder), polled)
 
 
 def join(
@@ -50,17 +50,17 @@ def join(
     fingerprint: str,
     redo_qdevice: bool,
 ) -> Informed:
-    """Return the procedure that lets the targets join their cluster."""
+    """Return the procedure that joins the target nodes to their cluster."""
     if transport not in tuple(Transport):
         raise UsageError(f"invalid --transport {transport!r}: expected {' or '.join(Transport)}")
     if fingerprint and transport != Transport.API:
         raise UsageError("--fingerprint applies only to a join through the API", hint="add --transport api")
     require_cluster(fleet, to)
-    seen = begin(fleet, Join.reads)()
-    if cluster_conf(seen.facts) is None:
-        raise _no_cluster(fleet, seen.facts)
-    # Those that are to join another time are no part of it.
-    facts = without_newcomers(seen.facts, but=[entry.name for entry in fleet.targets])
+    polled = begin(fleet, Join.reads)()
+    if cluster_conf(polled.facts) is None:
+        raise _no_cluster(fleet, polled.facts)
+    # Ignore nodes in hosts.toml that have not joined yet and are not targets of this run.
+    facts = without_newcomers(polled.facts, but=[entry.name for entry in fleet.targets])
     chosen = with_own_address(facts, candidates(fleet.targets, addresses, votes=_votes(votes, least=0)))
     procedure = Join(
         chosen,
@@ -71,11 +71,11 @@ def join(
         redo_qdevice=redo_qdevice,
         pairs=ask_pairs(fleet, facts, chosen),
     )
-    return Informed(procedure, replace(seen, facts=facts))
+    return Informed(procedure, replace(polled, facts=facts))
 
 
 def _no_cluster(fleet: Fleet, facts: ClusterFacts) -> Refused:
-    """Return what to say where no member was found: only where all nodes answer there is none."""
+    """Return the error for when no member was found. The cluster is known not to exist only if all nodes responded."""
     unread = ", ".join(silent(facts))
     if unread:
         return Refused(
@@ -95,7 +95,7 @@ def _votes(text: str, *, least: int) -> int:
 
 
 def _roots_key(entry: NodeEntry) -> str:
-    """Return the public key that the node we stand on logs in with; empty where it cannot be told."""
+    """Return the public key that pvefleet logs in with when it runs on a node; empty if it cannot be read."""
     try:
         return Path(f"{entry.identity or '/root/.ssh/id_rsa'}.pub").read_text(encoding="utf-8").strip()
     except (OSError, UnicodeDecodeError):
@@ -103,17 +103,17 @@ def _roots_key(entry: NodeEntry) -> str:
 
 
 def _own_key(entry: NodeEntry, facts: ClusterFacts) -> str:
-    """Return the public key that we log in with on a node; empty where it cannot be told."""
+    """Return the public key that pvefleet logs in with from a workstation; empty if it cannot be determined."""
     from pvefleet.fleet.ssh.identity import agent_keys, public_half
 
     if entry.identity is not None:
         return public_half(entry.identity)
-    # The agent offers all that it has: the first one that the node accepts has let us in.
-    seen = next(
+    # ssh-agent offers its keys in order, so the login used the first key that the node authorizes.
+    node_keys = next(
         (node.preflight.keys.value for node in facts.responding_nodes if node.name == entry.name and node.preflight),
         None,
     )
-    return next((key for key in agent_keys() if seen is not None and key in seen.accepted), "")
+    return next((key for key in agent_keys() if node_keys is not None and key in node_keys.accepted), "")
 
 
 def reset(fleet: Fleet) -> ResetNode:
@@ -127,14 +127,14 @@ def reset(fleet: Fleet) -> ResetNode:
         from pvefleet.fleet.ssh.identity import default_public_keys, public_half
 
         lines = [public_half(target.identity)] if target.identity else list(default_public_keys())
-    keys = {words[1] for words in map(str.split, lines) if words[1:]}
+    keys = {fields[1] for fields in map(str.split, lines) if fields[1:]}
     return ResetNode(target.name, login_keys=tuple(sorted(keys)) or None)
 
 
 def remove(fleet: Fleet, *, dead: bool, off: Sequence[str], drain: bool = False) -> RemoveNode:
-    """Return the procedure that takes the targets out of their cluster.
+    """Return the procedure that removes the target nodes from their cluster.
 
-    *off* has ``NODE=HOW IT IS KNOWN`` for each node that an operator states to be off.
+    *off* has a ``NODE=HOW IT IS KNOWN`` entry for each node that the operator states is powered off.
     """
     names = tuple(entry.name for entry in fleet.targets)
     if fleet.stands_on in names:
@@ -160,18 +160,18 @@ def remove(fleet: Fleet, *, dead: bool, off: Sequence[str], drain: bool = False)
 
 
 def _refuse_unknown(fleet: Fleet) -> None:
-    """Refuse a node that hosts.toml does not list, unless it has left the cluster and its directory is still there."""
+    """Refuse a target missing from hosts.toml, unless it has left the cluster and is still in /etc/pve/nodes."""
     unlisted = [entry.name for entry in fleet.targets if not entry.endpoint.host]
     if not unlisted:
         return
     facts = fleet.facts()
     members = {peer.name for peer in membership(facts).peers}
-    copies = [node.folders.value for node in facts.responding_nodes if node.folders and node.folders.value]
-    folders = {name for copy in copies for name in copy}
+    listings = [node.folders.value for node in facts.responding_nodes if node.folders and node.folders.value]
+    directories = {name for listing in listings for name in listing}
     for name in unlisted:
         if name in members:
             raise UsageError(f"{name} is in the cluster, but not in hosts.toml", hint=f"add {name} to hosts.toml first")
-        if name not in folders:
+        if name not in directories:
             hint = hint_at(name, (entry.name for entry in fleet.entries if entry.endpoint.host))
-            more = "has no directory in /etc/pve/nodes" if copies else "/etc/pve/nodes could not be read"
-            raise UsageError(f"node {name!r} is not in hosts.toml, and {more}", hint=hint)
+            reason = "has no directory in /etc/pve/nodes" if listings else "/etc/pve/nodes could not be read"
+            raise UsageError(f"node {name!r} is not in hosts.toml, and {reason}", hint=hint)

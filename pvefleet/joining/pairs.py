@@ -1,4 +1,4 @@
-"""What every node finds out about every other one: asked on all of them at the same time, in one round trip each."""
+"""Test connectivity between all pairs of nodes. The test runs on all nodes at once, with one SSH command on each."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from pvefleet.core.errors import OutcomeUnknown, TimedOut
 from pvefleet.core.node import Node, Outcome
 
 LISTEN_SECONDS = 8.0
-"""So long a node waits at most for the others' datagrams. Where all arrive it ends as soon as everybody knows."""
+"""Maximum time that a node listens for datagrams. It stops early once all datagrams have arrived and been confirmed."""
 SECONDS = 16.0
-"""The limit of the whole."""
+"""Timeout of the complete test."""
 TOGETHER_SECONDS = 2.0
-"""Two nodes have to have listened at the same time for so long before silence between them says anything."""
+"""Minimum time that two nodes must have listened simultaneously before a missing datagram counts as blocked."""
 SSH, API = 22, 8006
 
 
 @dataclass(frozen=True, slots=True)
 class Heard:
-    """What the program answered on one node, and when that came by our own clock."""
+    """The test program's output on one node, and the local time at which it was received."""
 
     answer: Mapping[str, Any]
     ended: float
@@ -36,78 +36,84 @@ def look(
     nonce: str,
     clock: Callable[[], float],
 ) -> Pairs:
-    """Ask every participant, at most 255, about every other one.
+    """Test the connectivity from each participant (at most 255) to every other participant.
 
-    *fan_out* runs one function on all of them, in their order. By the *nonce*, hex digits, they know their datagrams
-    from those of another look.
+    *fan_out* runs a function on all participants and returns the outcomes in the same order. *nonce* is a hex string
+    that distinguishes this test's datagrams from those of another test.
     """
     program = files("pvefleet.joining").joinpath("pairs_program.py").read_bytes()
-    at = {one.name: number for number, one in enumerate(participants)}
+    indexes = {participant.name: number for number, participant in enumerate(participants)}
 
     def ask(node: Node) -> Heard:
-        question = json.dumps(_question(participants, at[node.name], nonce))
+        question = json.dumps(_question(participants, indexes[node.name], nonce))
         result = node.run(("python3", "-I", "-S", "-", question), timeout=SECONDS + 2, stdin=program)
         try:
             return Heard(json.loads(result.stdout), clock())
         except ValueError:
-            said = result.error_text.strip().splitlines()
-            why = said[-1] if said else f"exit code {result.exit}"
-            raise OutcomeUnknown(node.name, f"the connectivity test on {node.name} returned no result: {why}") from None
+            error_lines = result.error_text.strip().splitlines()
+            reason = error_lines[-1] if error_lines else f"exit code {result.exit}"
+            raise OutcomeUnknown(
+                node.name, f"the connectivity test on {node.name} returned no result: {reason}"
+            ) from None
 
     outcomes = fan_out(ask)
-    heard = {one.name: outcome.value for one, outcome in zip(participants, outcomes, strict=True) if outcome.value}
-    silent = []
+    results = {
+        participant.name: outcome.value
+        for participant, outcome in zip(participants, outcomes, strict=True)
+        if outcome.value
+    }
+    failures = []
     for outcome in outcomes:
         if outcome.value is None:
             error = outcome.error or TimedOut(outcome.node, "the connectivity test timed out", seconds=outcome.seconds)
-            silent.append((outcome.node, error.message))
+            failures.append((outcome.node, error.message))
     pairs = tuple(
-        _pair(source, target, at, heard)
+        _pair(source, target, indexes, results)
         for source in participants
         for target in participants
-        if source is not target and source.name in heard
+        if source is not target and source.name in results
     )
-    return Pairs(pairs, tuple(silent))
+    return Pairs(pairs, tuple(failures))
 
 
 def _question(participants: Sequence[Participant], me: int, nonce: str) -> dict[str, Any]:
-    mine = participants[me]
+    local = participants[me]
     return {
         "me": me,
         "nonce": nonce,
         "seconds": SECONDS,
         "listen": LISTEN_SECONDS,
         "ports": [SSH, API],
-        "links": {end.link: {"address": end.address, "mtu": end.mtu, "port": end.port} for end in mine.ends},
+        "links": {end.link: {"address": end.address, "mtu": end.mtu, "port": end.port} for end in local.ends},
         "peers": [
             {
                 "at": number,
-                "name": one.pve_name,
-                "host": one.host,
-                "links": {end.link: end.address for end in one.ends},
-                # corosync complains about packets of members that it cannot read
-                "listens": not (mine.member and one.member),
+                "name": peer.pve_name,
+                "host": peer.host,
+                "links": {end.link: end.address for end in peer.ends},
+                # Send no datagrams between members: corosync complains about member packets that it cannot parse.
+                "listens": not (local.member and peer.member),
             }
-            for number, one in enumerate(participants)
+            for number, peer in enumerate(participants)
             if number != me
         ],
     }
 
 
 def _pair(source: Participant, target: Participant, at: Mapping[str, int], heard: Mapping[str, Heard]) -> Pair:
-    said, peer = heard[source.name].answer, at[target.name]
-    names = {number: tuple(addresses) for number, addresses in said["names"]}
-    ports = {(number, port): taken for number, port, taken in said["ports"]}
-    pings = {(number, link): tuple(told) for number, link, *told in said["pings"]}
-    far = {end.link: end.address for end in target.ends}
+    answer, peer = heard[source.name].answer, at[target.name]
+    names = {number: tuple(addresses) for number, addresses in answer["names"]}
+    ports = {(number, port): is_open for number, port, is_open in answer["ports"]}
+    pings = {(number, link): tuple(measurement) for number, link, *measurement in answer["pings"]}
+    target_addresses = {end.link: end.address for end in target.ends}
     paths = []
     for end in source.ends:
-        if end.link in far:
-            latency, whole, replies, sent = pings.get((peer, end.link), (None, False, 0, 0))
+        if end.link in target_addresses:
+            latency, unfragmented, replies, sent = pings.get((peer, end.link), (None, False, 0, 0))
             arrived = _arrived(source, target, at[source.name], end.link, heard)
-            whole_or_unseen = whole if latency is not None else None
+            mtu_ok = unfragmented if latency is not None else None
             paths.append(
-                Path(end.link, far[end.link], latency, end.mtu, whole_or_unseen, arrived, sent - replies, sent)
+                Path(end.link, target_addresses[end.link], latency, end.mtu, mtu_ok, arrived, sent - replies, sent)
             )
     return Pair(
         source=source.name,
@@ -123,12 +129,15 @@ def _pair(source: Participant, target: Participant, at: Mapping[str, int], heard
 def _arrived(
     source: Participant, target: Participant, number: int, link: int, heard: Mapping[str, Heard]
 ) -> bool | None:
-    """Did the target hear the source on a link? Silence counts only where both were there for long enough."""
+    """Return whether *target* received the datagrams of *source* on *link*, or None if that is unknown.
+
+    A missing datagram counts only if both nodes were listening simultaneously for long enough.
+    """
     if target.name not in heard or (source.member and target.member):
         return None
     if [number, link] in heard[target.name].answer["heard"]:
         return True
     both = heard[source.name], heard[target.name]
-    began = max(one.ended - one.answer["seconds"] for one in both)
-    ended = min(one.ended - one.answer["seconds"] + one.answer["listened"] for one in both)
+    began = max(result.ended - result.answer["seconds"] for result in both)
+    ended = min(result.ended - result.answer["seconds"] + result.answer["listened"] for result in both)
     return False if ended - began >= TOGETHER_SECONDS else None

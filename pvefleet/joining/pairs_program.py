@@ -1,7 +1,7 @@
-"""Runs on every node at the same time, sent there as text: what goes from this node to each other one, and arrives?
+"""Test the connectivity from this node to every other node. Sent as source text and run on all nodes simultaneously.
 
-Standard library alone. Its argument is one JSON document, its answer another. It writes no file, opens no port, and
-ends by itself: every wait has a limit, and the kernel ends it where one does not hold.
+The program uses only the standard library. It takes one JSON document as its argument and prints another. It writes no
+file, listens on no port and always terminates: every wait has a timeout, and SIGALRM kills it if a timeout fails.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from array import array
 from threading import BoundedSemaphore, Thread
 from time import monotonic
 
-# Whatever else is loaded costs every node time, each time.
+# Avoid importing typing: every import adds startup time on every node.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -27,45 +27,45 @@ if TYPE_CHECKING:
 
 MAGIC = b"pvfl"
 ROUND = 0.2
-"""Seconds between two datagrams to the same place."""
+"""Seconds between two datagrams to the same destination."""
 FAREWELL, HURRY = 3, 0.03
-"""Rounds that a node goes on for when it has nothing left to learn, since the others may; and seconds between those, or
-until the others are told what is new."""
+"""The number of extra rounds that a node sends after its own results are complete, because its peers may still need
+them; and the interval in seconds between those rounds, which is also the delay before new results are sent."""
 PINGS = 5
 AT_ONCE = BoundedSemaphore(6)
-"""Pings that run side by side: more would measure how busy this node is."""
+"""Limits concurrent pings. With more, the latency would reflect the load on this node."""
 SO_ATTACH_FILTER = 26
 
 
 def main(text: str) -> None:
-    """Answer the question *text* on standard output."""
-    asked = json.loads(text)
-    signal.alarm(int(asked["seconds"]) + 1)
+    """Run the test described by the JSON document *text* and write the results to standard output."""
+    request = json.loads(text)
+    signal.alarm(int(request["seconds"]) + 1)
     began = monotonic()
-    end = began + asked["seconds"]
+    end = began + request["seconds"]
     ports = {
         (peer["at"], port): BackgroundCall(connects, peer["host"], port)
-        for peer in asked["peers"]
-        for port in asked["ports"]
+        for peer in request["peers"]
+        for port in request["ports"]
     }
-    names = {peer["at"]: BackgroundCall(resolve, peer["name"]) for peer in asked["peers"]}
+    names = {peer["at"]: BackgroundCall(resolve, peer["name"]) for peer in request["peers"]}
     replies: dict[tuple[int, int], BackgroundCall] = {}
 
     def all_are_there() -> None:
-        # Not before: the others' beginning would be measured as well.
-        for peer in asked["peers"]:
-            for link, mine in asked["links"].items():
+        # Ping only after all peers have started, so that their startup does not distort the latency.
+        for peer in request["peers"]:
+            for link, local_end in request["links"].items():
                 if link in peer["links"]:
                     replies[peer["at"], int(link)] = BackgroundCall(
-                        ping, mine["address"], peer["links"][link], mine["mtu"]
+                        ping, local_end["address"], peer["links"][link], local_end["mtu"]
                     )
 
-    heard = exchange(asked, asked["listen"], all_are_there)
+    heard = exchange(request, request["listen"], all_are_there)
     listened = monotonic() - began
     if not replies:
         all_are_there()
-    for question in (*ports.values(), *names.values(), *replies.values()):
-        question.join(max(0.0, end - monotonic()))
+    for call in (*ports.values(), *names.values(), *replies.values()):
+        call.join(max(0.0, end - monotonic()))
     answer = {
         "seconds": monotonic() - began,
         "listened": listened,
@@ -75,12 +75,12 @@ def main(text: str) -> None:
         "pings": [[*key, *value] for key, value in ended(replies)],
     }
     os.write(1, json.dumps(answer).encode())
-    # What still hangs in a thread must not keep the process.
+    # Exit immediately, even if a thread still hangs.
     os._exit(0)
 
 
 class BackgroundCall(Thread):
-    """Something that takes its time, in a thread that does not keep the process; ``answers`` has what came of it."""
+    """A slow call that runs in a daemon thread. ``answers`` holds its return value once it has succeeded."""
 
     def __init__(self, work: Callable[..., Any], *words: Any) -> None:
         super().__init__(daemon=True)
@@ -89,17 +89,17 @@ class BackgroundCall(Thread):
         self.start()
 
     def run(self) -> None:
-        """Do the work."""
+        """Call the function and store its result."""
         self.answers.append(self.work(*self.words))
 
 
 def ended(questions: dict[Any, BackgroundCall]) -> list[tuple[Any, Any]]:
-    """Return what came to an end in time, and well."""
-    return [(key, one.answers[0]) for key, one in questions.items() if one.answers]
+    """Return the key and result of each call that has finished successfully."""
+    return [(key, call.answers[0]) for key, call in questions.items() if call.answers]
 
 
 def connects(host: str, port: int) -> bool:
-    """Say whether a TCP connection is taken there."""
+    """Return whether *host* accepts a TCP connection on *port*."""
     try:
         socket.create_connection((host, port), timeout=3).close()
     except OSError:
@@ -108,79 +108,84 @@ def connects(host: str, port: int) -> bool:
 
 
 def resolve(name: str) -> list[str]:
-    """Return the addresses that *name* has on this node."""
+    """Return the addresses to which *name* resolves on this node."""
     try:
-        return list(dict.fromkeys(str(found[4][0]) for found in socket.getaddrinfo(name, None)))
+        return list(dict.fromkeys(str(info[4][0]) for info in socket.getaddrinfo(name, None)))
     except OSError:
         return []
 
 
 def ping(source: str, target: str, mtu: int) -> tuple[float | None, bool, int, int]:
-    """Return the median round trip in milliseconds, None without a reply, whether full packets pass whole, and how many
-    replies there were to how many pings."""
+    """Ping *target* from *source*, first with MTU-sized packets and then, if those fail, with small ones.
+
+    Return the median round-trip time in milliseconds (None without a reply), whether MTU-sized packets arrived
+    unfragmented, the number of replies, and the number of pings sent.
+    """
     full = mtu - (48 if ":" in target else 28)
     for size in (full, 56):
-        # Root may ping fast: the whole of it takes a twentieth of a second.
+        # Root may use a short interval, so all pings together take about 50 ms.
         argv = f"ping -n -c {PINGS} -i 0.01 -w 1 -M do -s {size} -I {source} {target}".split()
         with AT_ONCE:
-            said = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False).stdout
-        replies = re.findall(r"icmp_seq=(\d+) .*time[=<]([\d.]+) ms", said)
+            output = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False).stdout
+        replies = re.findall(r"icmp_seq=(\d+) .*time[=<]([\d.]+) ms", output)
         if replies:
             times = sorted(float(time) for _, time in replies)
-            # It pings until it has its replies: what was still on its way then is not lost.
-            told = re.search(r"(\d+) packets transmitted", said)
-            sent = int(told[1]) if told and len(replies) < PINGS else int(replies[-1][0])
+            # ping keeps sending until it has enough replies. Packets still in flight at that point are not lost.
+            summary = re.search(r"(\d+) packets transmitted", output)
+            sent = int(summary[1]) if summary and len(replies) < PINGS else int(replies[-1][0])
             return times[len(times) // 2], size == full, len(replies), sent
     return None, False, 0, PINGS
 
 
 def exchange(asked: dict[str, Any], seconds: float, learnt: Callable[[], None]) -> set[tuple[int, int]]:
-    """Send a datagram over every link to every peer, round after round, and return whose arrived over which link.
+    """Repeatedly send a datagram to every peer on every link, and return the (peer, link) pairs that were received.
 
-    Each says whom its sender has heard: so everybody knows when nothing is left to learn, which is mostly at once.
-    That is when *learnt* is called, and the others are told for a moment more. Where something does not arrive, a node
-    gives up after *seconds*, or when it has learnt nothing for half of them.
+    Each datagram lists what its sender has received, so every node knows when its results are complete, which is
+    usually immediately. The node then calls *learnt* and keeps sending briefly for its peers. If datagrams are missing,
+    it stops after *seconds*, or after half of that time without progress.
     """
-    me, hail = asked["me"], MAGIC + bytes.fromhex(asked["nonce"])
+    me, header = asked["me"], MAGIC + bytes.fromhex(asked["nonce"])
     links = {
-        (peer["at"], int(link)): (mouth(mine["address"]), (peer["links"][link], mine["port"]))
+        (peer["at"], int(link)): (mouth(local_end["address"]), (peer["links"][link], local_end["port"]))
         for peer in asked["peers"]
-        for link, mine in asked["links"].items()
+        for link, local_end in asked["links"].items()
         if peer["listens"] and link in peer["links"]
     }
-    ears = [ear(family) for family in sorted({sender.family for sender, _ in links.values()})]
+    receivers = [ear(family) for family in sorted({sender.family for sender, _ in links.values()})]
     heard: set[tuple[int, int]] = set()
     heard_by: set[tuple[int, int]] = set()
-    left, following = FAREWELL, monotonic()
-    end, news = following + seconds, following
-    while links and left and monotonic() < min(end, news + seconds / 2):
-        if monotonic() >= following:
-            knows_all = heard >= links.keys() and heard_by >= links.keys()
-            if knows_all and left == FAREWELL:
+    rounds_left, next_send = FAREWELL, monotonic()
+    end, last_progress = next_send + seconds, next_send
+    while links and rounds_left and monotonic() < min(end, last_progress + seconds / 2):
+        if monotonic() >= next_send:
+            is_complete = heard >= links.keys() and heard_by >= links.keys()
+            if is_complete and rounds_left == FAREWELL:
                 learnt()
-            following += HURRY if knows_all else ROUND
-            left -= knows_all
-            told = bytes(number for pair in sorted(heard) for number in pair)
+            next_send += HURRY if is_complete else ROUND
+            rounds_left -= is_complete
+            received_list = bytes(number for pair in sorted(heard) for number in pair)
             for (_, link), (sender, address) in links.items():
                 try:
-                    sender.sendto(hail + bytes((me, link)) + told, address)
+                    sender.sendto(header + bytes((me, link)) + received_list, address)
                 except OSError:
-                    # Nobody hears it then, and that is what is told.
+                    # The peer will report this datagram as not received, which is the correct result.
                     continue
-        for one in select.select(ears, [], [], max(0.0, following - monotonic()))[0]:
-            _, found, said = one.recv(65535).partition(hail)
-            if found and len(said) >= 2:
+        for receiver in select.select(receivers, [], [], max(0.0, next_send - monotonic()))[0]:
+            _, found, payload = receiver.recv(65535).partition(header)
+            if found and len(payload) >= 2:
                 before = len(heard) + len(heard_by)
-                heard.add((said[0], said[1]))
-                heard_by |= {(said[0], link) for peer, link in zip(said[2::2], said[3::2], strict=False) if peer == me}
+                heard.add((payload[0], payload[1]))
+                heard_by |= {
+                    (payload[0], link) for peer, link in zip(payload[2::2], payload[3::2], strict=False) if peer == me
+                }
                 if len(heard) + len(heard_by) > before:
-                    news = monotonic()
-                    following = min(following, news + HURRY)
+                    last_progress = monotonic()
+                    next_send = min(next_send, last_progress + HURRY)
     return heard & links.keys()
 
 
 def family_of(address: str) -> int:
-    """Return the family of an IP address."""
+    """Return the address family of an IP address."""
     return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 
@@ -192,25 +197,25 @@ def mouth(address: str) -> socket.socket:
 
 
 def ear(family: int) -> socket.socket:
-    """Return a socket that gets a copy of our datagrams, whatever port they are for, once the firewall has let them in.
+    """Return a raw socket that receives a copy of each test datagram that passes the firewall, on any UDP port.
 
-    So it hears also what is for corosync's own port, whether corosync has it or nobody.
+    This includes datagrams for corosync's port, whether or not corosync has bound it.
     """
-    reader = socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_UDP)
-    # Corosync is busy on that port. The kernel sorts out what begins with MAGIC, behind an IP header (of IPv4 alone)
-    # and the eight bytes of UDP's: load the header's length, load the word behind, compare, take all or nothing.
+    receiver = socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_UDP)
+    # A BPF filter drops corosync's own traffic by matching MAGIC after the IP header (present only for IPv4) and the
+    # 8-byte UDP header: load the IP header length, load the first payload word, compare, then accept or drop.
     length = (0xB1, 0, 0, 0) if family == socket.AF_INET else (0x01, 0, 0, 0)
-    word = int.from_bytes(MAGIC, "big")
+    magic_number = int.from_bytes(MAGIC, "big")
     program: Iterable[tuple[int, int, int, int]] = (
         length,
         (0x40, 0, 0, 8),
-        (0x15, 0, 1, word),
+        (0x15, 0, 1, magic_number),
         (0x06, 0, 0, 0xFFFF),
         (0x06, 0, 0, 0),
     )
-    code = array("B", b"".join(struct.pack("HBBI", *step) for step in program))
-    reader.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HP", 5, code.buffer_info()[0]))
-    return reader
+    code = array("B", b"".join(struct.pack("HBBI", *instruction) for instruction in program))
+    receiver.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HP", 5, code.buffer_info()[0]))
+    return receiver
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Who is asked what it reaches, and what is known of pairs of nodes beyond what they find out themselves."""
+"""Select the nodes for the connectivity test, and supplement its results with the cluster facts."""
 
 from __future__ import annotations
 
@@ -17,43 +17,43 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 
 
 def participants(facts: ClusterFacts, candidates: Sequence[Candidate]) -> tuple[Participant, ...]:
-    """Return every node that was read and is in the cluster, or to be in it, with those link addresses that it has."""
+    """Return each responding member or candidate, with those of its link addresses that are configured on it."""
     record = cluster_conf(facts)
     links = {node.name: node.addresses for node in record.conf.nodes if node.name} if record else {}
-    inside = {node.name for node in members(facts).nodes}
-    apart = _away(facts)
+    cluster_nodes = {node.name for node in members(facts).nodes}
+    offline = _away(facts)
     chosen = {candidate.name: candidate.links for candidate in candidates}
     found = []
     for node in facts.responding_nodes:
-        mine = links.get(node.pve_name, ()) if node.name in inside else chosen.get(node.name, ())
-        own = own_addresses(node)
+        node_links = links.get(node.pve_name, ()) if node.name in cluster_nodes else chosen.get(node.name, ())
+        mtu_by_address = own_addresses(node)
         ends = tuple(
-            LinkEnd(link, str(address), own[address], link_port(record.conf if record else None, link))
-            for link, text in mine
+            LinkEnd(link, str(address), mtu_by_address[address], link_port(record.conf if record else None, link))
+            for link, text in node_links
             if (address := own_address(node, text)) is not None
         )
         if ends:
             host = str(own_address(node, node.pve_name) or ends[0].address)
-            member = node.name in inside and node.name not in apart
+            member = node.name in cluster_nodes and node.name not in offline
             found.append(Participant(node.name, node.pve_name, host, ends, member))
     return tuple(found)
 
 
 def completed(facts: ClusterFacts, pairs: Pairs) -> Pairs:
-    """Return *pairs* with what the facts say of them: trust by the key files, members' links by corosync itself."""
+    """Return *pairs* with SSH trust added from the key files, and the state of links between members from corosync."""
     up = {
         (row.source, row.target, row.link): row.state is LinkState.CONNECTED
         for row in link_rows(facts, membership(members(facts)))
         if row.state is not LinkState.UNKNOWN
     }
     nodes = {node.name: node for node in facts.responding_nodes}
-    apart = _away(facts)
+    offline = _away(facts)
 
     def complete(pair: Pair) -> Pair:
         paths = pair.paths
-        if not {pair.source, pair.target} & apart:
+        if not {pair.source, pair.target} & offline:
             paths = tuple(
-                # What a link carries shows at its far end.
+                # Whether a link delivers packets is reported by the receiving node.
                 replace(path, heard=up.get((pair.target, pair.source, path.link))) if path.heard is None else path
                 for path in paths
             )
@@ -63,16 +63,16 @@ def completed(facts: ClusterFacts, pairs: Pairs) -> Pairs:
 
 
 def _away(facts: ClusterFacts) -> frozenset[str]:
-    """Return who is listed and no member now: that its corosync has no links says nothing of the network."""
-    inside = membership(members(facts))
-    there = inside.main.members if inside.main else frozenset()
-    return frozenset(peer.name for peer in inside.peers if peer.nodeid not in there)
+    """Return the listed nodes that are offline. Their corosync link state says nothing about the network."""
+    cluster_membership = membership(members(facts))
+    online_ids = cluster_membership.main.members if cluster_membership.main else frozenset()
+    return frozenset(peer.name for peer in cluster_membership.peers if peer.nodeid not in online_ids)
 
 
 def _trusted(source: NodeFacts, target: NodeFacts, pair: Pair) -> bool | None:
-    mine = source.preflight.keys.value if source.preflight else None
-    theirs = target.preflight.keys.value if target.preflight else None
-    if mine is None or theirs is None:
+    source_keys = source.preflight.keys.value if source.preflight else None
+    target_keys = target.preflight.keys.value if target.preflight else None
+    if source_keys is None or target_keys is None:
         return None
     host = own_address(target, target.pve_name)
-    return may_log_in(mine, theirs, (target.pve_name, str(host), *(path.address for path in pair.paths)))
+    return may_log_in(source_keys, target_keys, (target.pve_name, str(host), *(path.address for path in pair.paths)))

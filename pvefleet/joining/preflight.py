@@ -1,6 +1,6 @@
-"""What speaks against nodes joining a cluster, or against one beginning it. What was not seen speaks against it.
+"""Pre-checks for joining nodes to a cluster or creating one. A fact that could not be read counts as a blocker.
 
-The same findings are shown by ``cluster.preflight`` and gate ``cluster.create`` and ``cluster.join``.
+``cluster.preflight`` shows these findings, and ``cluster.create`` and ``cluster.join`` are gated by them.
 """
 
 from __future__ import annotations
@@ -47,64 +47,63 @@ def findings(
     pairs: Pairs | None = None,
     before: Sequence[Candidate] = (),
 ) -> Iterator[Finding]:
-    """Yield what speaks against *joiners* joining the cluster that hosts.toml lists them under, one after another.
+    """Yield the findings for joining *joiners*, one at a time, to the cluster under which hosts.toml lists them.
 
-    A node of another cluster is a finding of :mod:`pvefleet.cluster.identity`, which every plan has anyway.
+    A node that belongs to another cluster is reported by :mod:`pvefleet.cluster.identity`, which every plan includes.
 
     Args:
-        facts: every node of that cluster in hosts.toml, with PREFLIGHT.
-        joiners: in their order. Those that the cluster has already are judged no further.
-        pairs: None: the nodes were not asked whom they reach, and that is not judged.
-        before: who is back in the cluster before them, and is judged elsewhere.
+        facts: all of that cluster's nodes in hosts.toml, with PREFLIGHT.
+        joiners: the nodes to join, in order. Nodes that already belong to the cluster get no further checks.
+        pairs: the connectivity test results. None if the test was not run; connectivity is then not checked.
+        before: nodes that return to the cluster before the joiners. The caller checks them.
     """
     record = cluster_conf(facts)
     if record is None:
         message = f"cluster {facts.cluster} was not found on any node that could be read"
-        first = next((node.name for node in facts.nodes if node.name not in {one.name for one in joiners}), "")
+        first = next((node.name for node in facts.nodes if node.name not in {joiner.name for joiner in joiners}), "")
         yield NO_SUCH_CLUSTER.finding(facts.cluster, message, node=first or joiners[0].name)
         return
-    coming = []
+    pending = []
     for joiner in joiners:
-        how = standing(facts, joiner.name)
-        if how is Standing.MEMBER:
+        state = standing(facts, joiner.name)
+        if state is Standing.MEMBER:
             yield ALREADY_A_MEMBER.finding(joiner.name, f"{joiner.name} is already a member of cluster {facts.cluster}")
-        elif how is Standing.AWAY:
+        elif state is Standing.AWAY:
             yield AWAY_FROM_ITS_CLUSTER.finding(
                 joiner.name, f"{joiner.name} already belongs to cluster {facts.cluster}, but is offline in corosync"
             )
         else:
-            coming.append(joiner)
-    if not coming:
+            pending.append(joiner)
+    if not pending:
         return
-    # A join takes them out of the nodelist first: all else is judged by how things are then.
-    listed = [joiner.name for joiner in coming if standing(facts, joiner.name) is Standing.HALF_JOINED]
+    # The join first removes stale nodelist entries, so check everything else against the resulting nodelist.
+    listed = [joiner.name for joiner in pending if standing(facts, joiner.name) is Standing.HALF_JOINED]
     for name in listed:
         message = f"{name} is in the nodelist of cluster {facts.cluster}, but has not completed its join"
         yield JOIN_BROKE_OFF.finding(name, message)
     facts = unlisted(facts, listed)
     record = cluster_conf(facts) or record
-    inside = members(facts)
-    yield from _of_the_cluster(inside, record.conf, coming, before)
+    cluster_facts = members(facts)
+    yield from _of_the_cluster(cluster_facts, record.conf, pending, before)
     links = {link: dict(link_addresses(record.conf, link)) for link in link_numbers(record.conf)}
-    yield from _one_after_another(facts, coming, inside.responding_nodes, links)
+    yield from _one_after_another(facts, pending, cluster_facts.responding_nodes, links)
     if pairs is not None:
-        yield from preflight_pairs.findings(facts, pairs, [joiner.name for joiner in coming])
+        yield from preflight_pairs.findings(facts, pairs, [joiner.name for joiner in pending])
 
 
 def _of_the_cluster(
     inside: ClusterFacts, conf: CorosyncConf, joiners: Sequence[Candidate], before: Sequence[Candidate]
 ) -> Iterator[Finding]:
-    """Yield why the cluster could not take *joiners* in: it is not whole, would lose quorum, or somebody else changes
-    it.
+    """Yield why the cluster cannot accept *joiners*: it is incomplete, would lose quorum, or is being changed.
 
-    *inside* are the facts of its own nodes alone. Who is back *before* the joiners counts then.
+    *inside* holds the facts of the cluster's nodes only. The votes of the returning nodes in *before* are counted.
     """
     main = membership(inside).main
     if main is None or not main.quorate:
         problem = "is not quorate" if main else "may not be quorate: no member reported its quorum status"
         yield CLUSTER_WITHOUT_QUORUM.finding(inside.cluster, f"cluster {inside.cluster} {problem}")
         return
-    # Whom the nodelist has beyond these is a finding of its own: half joined, or missing in hosts.toml.
+    # Additional nodelist entries have their own findings: an incomplete join, or a node missing from hosts.toml.
     checks = (
         (cluster_health.all_nodes_are_members, cluster_health.one_config)
         if len(inside.nodes) == len(conf.nodes)
@@ -117,19 +116,19 @@ def _of_the_cluster(
             yield CLUSTER_INCOMPLETE.finding(inside.cluster, message)
             return
     if conf.qdevice is not None:
-        # Its votes are for another number of nodes once somebody has joined.
+        # The QDevice's votes were configured for the number of nodes before the join.
         message = f"cluster {inside.cluster} has a QDevice ({conf.qdevice.host}), which must be removed for the join"
-        coming = ",".join(joiner.name for joiner in joiners)
-        yield CLUSTER_HAS_QDEVICE.finding(inside.cluster, message, nodes=coming)
+        joiner_names = ",".join(joiner.name for joiner in joiners)
+        yield CLUSTER_HAS_QDEVICE.finding(inside.cluster, message, nodes=joiner_names)
     yield from _votes(inside, conf, joiners, before)
     peers = membership(inside)
     for down in link_findings(peers, link_rows(inside, peers)):
-        # A join needs the newcomer's links alone: this one is no risk that had to be accepted.
+        # A join needs only the newcomer's links, so this is not a risk that the operator must accept.
         yield MEMBERS_LINK_DOWN.finding(down.subject, down.message, down.evidence)
     yield from _authkeys(inside)
     files = {node.name: node.preflight.files.value for node in inside.responding_nodes if node.preflight}
-    if any(one.locked for one in files.values() if one):
-        evidence = [f"lock found on {', '.join(name for name, one in files.items() if one and one.locked)}"]
+    if any(state.locked for state in files.values() if state):
+        evidence = [f"lock found on {', '.join(name for name, state in files.items() if state and state.locked)}"]
         message = "corosync.conf is locked: another process is changing the nodelist"
         yield NODELIST_BEING_CHANGED.finding(inside.cluster, message, evidence)
 
@@ -137,18 +136,18 @@ def _of_the_cluster(
 def _votes(
     inside: ClusterFacts, conf: CorosyncConf, joiners: Sequence[Candidate], before: Sequence[Candidate]
 ) -> Iterator[Finding]:
-    """Between the new nodelist and the newcomer's first sign of life, those who are there have to be enough."""
+    """Yield a finding if the members lack quorum between the nodelist change and the newcomer coming online."""
     main = membership(inside).main
     view = next((node.quorum.value for node in inside.responding_nodes if main and node.name in main.viewers), None)
     if view is None:
         return
-    back = sum(one.votes for one in before)
-    present = view.total_votes + back
-    expected = sum(node.votes for node in conf.nodes) + (device_votes(conf) or 0) + back
-    for at, joiner in enumerate(joiners):
+    returning_votes = sum(candidate.votes for candidate in before)
+    present = view.total_votes + returning_votes
+    expected = sum(node.votes for node in conf.nodes) + (device_votes(conf) or 0) + returning_votes
+    for index, joiner in enumerate(joiners):
         needed = (expected + joiner.votes) // 2 + 1
         if present < needed:
-            first = len(conf.nodes) + len(before) + at == 1
+            first = len(conf.nodes) + len(before) + index == 1
             message = (
                 f"cluster {inside.cluster} will not be quorate until {joiner.name} is online: "
                 f"{present} of {needed} required votes"
@@ -165,37 +164,37 @@ def _authkeys(inside: ClusterFacts) -> Iterator[Finding]:
 def _one_after_another(
     facts: ClusterFacts, joiners: Sequence[Candidate], inside: Sequence[NodeFacts], links: dict[int, dict[str, str]]
 ) -> Iterator[Finding]:
-    """Yield what speaks against each of *joiners* when its turn comes: those before it are inside then."""
-    there = list(inside)
+    """Yield the findings for each of *joiners*, treating the joiners before it as members."""
+    cluster_nodes = list(inside)
     for joiner in joiners:
         yield from preflight_node.findings(facts, joiner)
-        yield from preflight_node.beside(facts, joiner, there, links)
-        there += [node for node in facts.responding_nodes if node.name == joiner.name]
+        yield from preflight_node.beside(facts, joiner, cluster_nodes, links)
+        cluster_nodes += [node for node in facts.responding_nodes if node.name == joiner.name]
         for link, address in joiner.links:
             if link in links:
                 links[link][joiner.name] = address
 
 
 def founding(facts: ClusterFacts, *, founder: Candidate, joiners: Sequence[Candidate] = ()) -> Iterator[Finding]:
-    """Yield what speaks against *founder* beginning a cluster. It may have guests: it keeps them.
+    """Yield the findings for creating a cluster on *founder*. The node may have guests, because it keeps them.
 
-    *joiners* are to join it then, and are judged by themselves.
+    *joiners* are the nodes that will join afterwards. They are checked separately.
     """
     if cluster_conf(facts) is not None:
-        inside = ", ".join(node.name for node in members(facts).nodes)
+        member_names = ", ".join(node.name for node in members(facts).nodes)
         message = f"a cluster named {facts.cluster} already exists"
-        yield CLUSTER_NAME_TAKEN.finding(facts.cluster, message, [f"members: {inside}"], node=founder.name)
+        yield CLUSTER_NAME_TAKEN.finding(facts.cluster, message, [f"members: {member_names}"], node=founder.name)
     else:
-        judged = {founder.name, *(one.name for one in joiners)}
+        checked = {founder.name, *(joiner.name for joiner in joiners)}
         for name in silent(facts):
-            if name not in judged:
+            if name not in checked:
                 message = f"could not determine whether {name} is already in a cluster named {facts.cluster}"
                 yield CLUSTER_MAYBE_THERE.finding(name, message)
     yield from preflight_node.findings(facts, founder, may_have_guests=True)
 
 
 def gathering(facts: ClusterFacts, *, candidates: Sequence[Candidate], pairs: Pairs) -> Iterator[Finding]:
-    """Yield what speaks against making a cluster of *candidates*, none of which is in one: the first would begin it."""
+    """Yield the findings for forming a cluster from standalone *candidates*. The first of them is the founder."""
     founder, *joiners = candidates
     if not silent(facts):
         message = f"cluster {facts.cluster} does not exist yet"
@@ -204,17 +203,17 @@ def gathering(facts: ClusterFacts, *, candidates: Sequence[Candidate], pairs: Pa
     first = [node for node in facts.responding_nodes if node.name == founder.name]
     links = {link: {founder.name: address} for link, address in founder.links}
     yield from _one_after_another(facts, joiners, first, links)
-    # As the joins will see it: a risk that is accepted now is the same one then.
-    yield from preflight_pairs.findings(facts, pairs, [one.name for one in joiners])
+    # Use the same subjects as the later joins, so that a risk accepted now has the same identifier then.
+    yield from preflight_pairs.findings(facts, pairs, [joiner.name for joiner in joiners])
 
 
 def unlisted(facts: ClusterFacts, names: Collection[str]) -> ClusterFacts:
-    """Return the cluster as it will be once these nodes are out of its nodelist, with the quorum of then."""
+    """Return *facts* as they will be once the nodes *names* are removed from the nodelist, with quorum recalculated."""
     record = cluster_conf(facts)
     if record is None or not names:
         return facts
-    gone = {node.pve_name for node in facts.nodes if node.name in names}
-    votes = sum(node.votes for node in record.conf.nodes if node.name in gone)
+    removed = {node.pve_name for node in facts.nodes if node.name in names}
+    votes = sum(node.votes for node in record.conf.nodes if node.name in removed)
 
     def conf(seen: Seen[ConfFile]) -> Seen[ConfFile]:
         if seen.value is None:
@@ -223,7 +222,7 @@ def unlisted(facts: ClusterFacts, names: Collection[str]) -> ClusterFacts:
         staying = [
             item
             for item in nodelist.items
-            if not (isinstance(item, Section) and item.name == "node" and item.get("name") in gone)
+            if not (isinstance(item, Section) and item.name == "node" and item.get("name") in removed)
         ]
         shorter = seen.value.conf.with_section(replace(nodelist, items=tuple(staying)))
         return replace(seen, value=replace(seen.value, conf=shorter))
@@ -233,9 +232,9 @@ def unlisted(facts: ClusterFacts, names: Collection[str]) -> ClusterFacts:
         if status is None:
             return seen
         expected = status.expected_votes - votes
-        enough = expected // 2 + 1
-        quorate = status.quorate or status.total_votes >= enough
-        return replace(seen, value=replace(status, expected_votes=expected, quorum=enough, quorate=quorate))
+        threshold = expected // 2 + 1
+        quorate = status.quorate or status.total_votes >= threshold
+        return replace(seen, value=replace(status, expected_votes=expected, quorum=threshold, quorate=quorate))
 
     nodes = (
         replace(

@@ -1,4 +1,4 @@
-"""``cluster.preflight``: reads every node, lets them look for one another, and judges what came of it."""
+"""``cluster.preflight``: collect facts from every node, run the connectivity test, and build the report."""
 
 from __future__ import annotations
 
@@ -19,25 +19,27 @@ from pvefleet.joining.preflight_report import preflight_report
 
 
 def preflight(fleet: Fleet, *, to: str, addresses: Sequence[str], suite: bool) -> PreflightReport:
-    """Return what speaks against the targets joining their cluster; without ``-H``, against all that are in none."""
+    """Return the pre-check report for joining the targets to their cluster; without ``-H``, for all non-members."""
     require_cluster(fleet, to)
     facts = fleet.facts(Section.PREFLIGHT, Section.HA)
-    meant = [one for one in fleet.targets if fleet.named or standing(facts, one.name) is not Standing.MEMBER]
-    chosen = with_own_address(facts, candidates(meant, addresses))
+    selected = [entry for entry in fleet.targets if fleet.named or standing(facts, entry.name) is not Standing.MEMBER]
+    chosen = with_own_address(facts, candidates(selected, addresses))
     pairs_found = ask_pairs(fleet, facts, chosen)
     tests: tuple[SuiteTest, ...] = ()
     if suite:
         from pvefleet.status.acceptance_command import run_suite
 
-        # The first would begin a cluster that is not there yet: in the order in which they were named.
-        taking_part = dict.fromkeys((*(one.name for one in chosen), *(node.name for node in members(facts).nodes)))
-        seen = {node.name for node in facts.responding_nodes}
-        tests = run_suite([name for name in taking_part if name in seen])
+        # Keep the order in which the nodes were given: if the cluster does not exist yet, the first is the founder.
+        test_nodes = dict.fromkeys(
+            (*(candidate.name for candidate in chosen), *(node.name for node in members(facts).nodes))
+        )
+        responding = {node.name for node in facts.responding_nodes}
+        tests = run_suite([name for name in test_nodes if name in responding])
     return preflight_report(facts, chosen, pairs_found, tests)
 
 
 def require_cluster(fleet: Fleet, to: str) -> None:
-    """Refuse ``--to`` where it is neither the cluster that hosts.toml lists the targets under, nor a node of it."""
+    """Refuse ``--to`` unless it names the targets' cluster in hosts.toml or one of that cluster's nodes."""
     if to in ("", fleet.cluster) or key_of(to, fleet.entries) in {entry.name for entry in fleet.entries}:
         return
     names = ", ".join(entry.name for entry in fleet.targets)
@@ -48,15 +50,15 @@ def require_cluster(fleet: Fleet, to: str) -> None:
 
 
 def ask_pairs(fleet: Fleet, facts: ClusterFacts, chosen: Sequence[Candidate]) -> Pairs:
-    """Let the members and *chosen* look for one another, all at the same time. *facts* hold PREFLIGHT."""
-    taking_part = participants(facts, chosen)
-    if len(taking_part) < 2:
+    """Run the connectivity test between the members and *chosen*. *facts* must include PREFLIGHT."""
+    test_nodes = participants(facts, chosen)
+    if len(test_nodes) < 2:
         return Pairs(())
     connections = {node.name: node for node in fleet.nodes}
-    nodes = [connections[one.name] for one in taking_part]
+    nodes = [connections[participant.name] for participant in test_nodes]
 
     def on_all(work: Callable[[Node], pairs.Heard]) -> Sequence[Outcome[pairs.Heard]]:
         return fleet.fan_out(work, nodes=nodes, seconds=pairs.SECONDS)
 
-    found = pairs.look(taking_part, on_all, nonce=fleet.environment.nonce(), clock=fleet.environment.clock)
+    found = pairs.look(test_nodes, on_all, nonce=fleet.environment.nonce(), clock=fleet.environment.clock)
     return completed(facts, found)

@@ -1,4 +1,4 @@
-"""``cluster.preflight``: who is in the cluster, who is to join it, and everything that speaks against that."""
+"""Build the ``cluster.preflight`` report: the members, the joining nodes, and all findings."""
 
 from __future__ import annotations
 
@@ -29,23 +29,25 @@ from pvefleet.joining import preflight, preflight_pairs
 def preflight_report(
     facts: ClusterFacts, candidates: Sequence[Candidate], pairs: Pairs, suite: Sequence[SuiteTest] = ()
 ) -> PreflightReport:
-    """Return the report. *facts* are of every node of the cluster in hosts.toml, with PREFLIGHT and HA."""
+    """Build the report. *facts* cover all of the cluster's nodes in hosts.toml, with PREFLIGHT and HA."""
     record = cluster_conf(facts)
-    chosen = {one.name: one.links for one in candidates}
+    chosen = {candidate.name: candidate.links for candidate in candidates}
     rows = [_row(facts, node, chosen, record) for node in facts.nodes]
     if record is None and candidates:
-        judged = list(preflight.gathering(facts, candidates=candidates, pairs=pairs))
+        join_findings = list(preflight.gathering(facts, candidates=candidates, pairs=pairs))
     else:
-        judged = list(preflight.findings(facts, joiners=candidates, pairs=pairs))
+        join_findings = list(preflight.findings(facts, joiners=candidates, pairs=pairs))
         if all(row.standing is Standing.MEMBER for row in rows if row.name in chosen):
-            # Nobody comes: then it is about the members themselves.
-            judged += preflight_pairs.findings(facts, pairs, [row.name for row in rows])
-    coming = [row.name for row in rows if row.comes]
-    if len(coming) > (record is None):
-        first = tuple(node for node in facts.nodes if node.name == coming[0])
-        judged += joining.only_member_armed(members(facts) if record else replace(facts, nodes=first))
-    known = [one for node in members(facts).responding_nodes for one in host_key_findings(node)] if record else []
-    findings = [*identity_findings(facts), *judged, *known, *_failures(facts, suite)]
+            # No node is joining, so check the network between the members instead.
+            join_findings += preflight_pairs.findings(facts, pairs, [row.name for row in rows])
+    pending = [row.name for row in rows if row.comes]
+    if len(pending) > (record is None):
+        first = tuple(node for node in facts.nodes if node.name == pending[0])
+        join_findings += joining.only_member_armed(members(facts) if record else replace(facts, nodes=first))
+    key_findings = (
+        [finding for node in members(facts).responding_nodes for finding in host_key_findings(node)] if record else []
+    )
+    findings = [*identity_findings(facts), *join_findings, *key_findings, *_failures(facts, suite)]
     return PreflightReport(
         **common(facts, findings),
         founder="" if record or not candidates else candidates[0].name,
@@ -66,17 +68,17 @@ def _failures(facts: ClusterFacts, suite: Sequence[SuiteTest]) -> Iterator[Findi
 def _row(
     facts: ClusterFacts, node: NodeFacts, chosen: Mapping[str, tuple[tuple[int, str], ...]], record: ConfFile | None
 ) -> PreflightRow:
-    how = standing(facts, node.name)
-    listed = {one.name: one.addresses for one in record.conf.nodes} if record else {}
+    state = standing(facts, node.name)
+    listed = {entry.name: entry.addresses for entry in record.conf.nodes} if record else {}
     owned, machine = node.guests_owned.value, node.machine.value
     return PreflightRow(
         name=node.name,
-        standing=how,
-        comes=node.name in chosen and how not in (Standing.MEMBER, Standing.AWAY),
+        standing=state,
+        comes=node.name in chosen and state not in (Standing.MEMBER, Standing.AWAY),
         version=node.version.value.version if node.version.value else None,
         clock_offset_seconds=machine.clock_offset if machine else None,
         addresses=tuple(
             LinkAddress(link, address) for link, address in listed.get(node.pve_name, chosen.get(node.name, ()))
         ),
-        guests=None if owned is None or how is Standing.MEMBER else len(owned.guests),
+        guests=None if owned is None or state is Standing.MEMBER else len(owned.guests),
     )

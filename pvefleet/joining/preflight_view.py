@@ -1,4 +1,4 @@
-"""``cluster.preflight``: the nodes, who reaches whom, and what speaks against it."""
+"""Print the ``cluster.preflight`` report: nodes, connectivity matrix and findings."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ _GAP = 2
 
 
 def print_preflight(report: PreflightReport, console: Console) -> None:
-    """Print who is to join what, a line per node, a table of all pairs, and the findings."""
-    coming = [row.name for row in report.nodes if row.comes]
-    joining = ", ".join(name for name in coming if name != report.founder) or "none"
+    """Print the founding and joining nodes, a row per node, the connectivity matrix, and the findings."""
+    pending = [row.name for row in report.nodes if row.comes]
+    joining = ", ".join(name for name in pending if name != report.founder) or "none"
     lines = [("Create on", Text(report.founder))] if report.founder else []
     print_heading(report, [*lines, ("Joining", Text(joining))], console)
     console.print()
@@ -45,8 +45,8 @@ def print_preflight(report: PreflightReport, console: Console) -> None:
     if report.suite:
         console.print()
         outcomes = Counter(test.outcome.value for test in report.suite)
-        told = ", ".join(f"{number} {outcome}" for outcome, number in outcomes.items())
-        console.print(Text.assemble(("TESTINFRA  ", "title"), told))
+        summary = ", ".join(f"{number} {outcome}" for outcome, number in outcomes.items())
+        console.print(Text.assemble(("TESTINFRA  ", "title"), summary))
     console.print()
     print_findings(report.findings, console, well="All pre-checks passed.")
 
@@ -72,15 +72,15 @@ def _cells(row: PreflightRow) -> tuple[Cell, ...]:
         row.version or _UNSEEN,
         _UNSEEN if clock is None else f"{clock:+.1f} s",
         guests or _UNSEEN,
-        " ".join(one.address for one in row.addresses) or _UNSEEN,
+        " ".join(link.address for link in row.addresses) or _UNSEEN,
     )
 
 
 def _print_pairs(report: PreflightReport, console: Console) -> None:
-    """Print a row for each node and a column for each peer, as detailed as the terminal is wide."""
+    """Print a row for each node and a column for each peer, in as much detail as the terminal width allows."""
     pairs = {(pair.source, pair.target): pair for pair in report.pairs}
     names = [row.name for row in report.nodes if any(row.name in ends for ends in pairs)]
-    numbers = {name: str(at) for at, name in enumerate(names, 1)}
+    numbers = {name: str(number) for number, name in enumerate(names, 1)}
     first = max(map(len, names)) + _GAP
     cells = {ends: _times(pair) for ends, pair in pairs.items()}
     width = max(*(cell.cell_len for cell in cells.values()), *map(len, names)) + _GAP
@@ -94,8 +94,10 @@ def _print_pairs(report: PreflightReport, console: Console) -> None:
         _print_table(names, numbers, signs, console, gap=1)
         console.print(Text("+: OK; x: corosync traffic blocked; *: see findings; ?: unknown", "unseen"))
         return
-    well = sum(_sign(pair).plain == "+" for pair in report.pairs)
-    console.print(Text.assemble(("CONNECTIVITY  ", "title"), f"{well} of {count(len(pairs), 'node-to-node path')} OK"))
+    healthy = sum(_sign(pair).plain == "+" for pair in report.pairs)
+    console.print(
+        Text.assemble(("CONNECTIVITY  ", "title"), f"{healthy} of {count(len(pairs), 'node-to-node path')} OK")
+    )
 
 
 def _print_table(
@@ -117,7 +119,7 @@ def _print_table(
 
 
 def _times(pair: Pair) -> Text:
-    """Return the round trips of a pair, and a star where a finding says more."""
+    """Return a pair's round-trip time on each link, followed by an asterisk if a finding has more details."""
     text = Text(" ").join([_time(path) for path in pair.paths])
     if _is_odd(pair):
         text.append("*", "warn")
@@ -137,12 +139,12 @@ def _sign(pair: Pair) -> Text:
         return Text("x", "bad")
     if _is_odd(pair):
         return Text("*", "warn")
-    unseen = pair.ssh is None or any(path.heard is None or path.latency_ms is None for path in pair.paths)
-    return _UNKNOWN if unseen else Text("+", "good")
+    unknown = pair.ssh is None or any(path.heard is None or path.latency_ms is None for path in pair.paths)
+    return _UNKNOWN if unknown else Text("+", "good")
 
 
 def _is_odd(pair: Pair) -> bool:
-    """Is there a finding that the cell does not show otherwise?"""
+    """Return whether *pair* has a problem that its cell does not otherwise show."""
     slow = any(path.latency_ms is not None and path.latency_ms >= SLOW_MS for path in pair.paths)
     lossy = any(path.latency_ms is not None and (path.lost or path.whole is False) for path in pair.paths)
     return slow or lossy or pair.ssh is False or pair.api is False

@@ -1,7 +1,8 @@
-"""``cluster.qdevice-setup`` and ``cluster.qdevice-remove``: a vote from outside the cluster, and none again.
+"""``cluster.qdevice-setup`` and ``cluster.qdevice-remove``: add or remove an external quorum vote.
 
-``pvecm qdevice setup`` takes nothing back where it breaks off, fails where an earlier one has left something, and exits
-0 although the device does not vote. So leftovers go first, and it is done when the device votes on every node.
+``pvecm qdevice setup`` does not roll back when it is interrupted, fails on leftovers of an earlier setup, and exits 0
+even if the QDevice does not vote. Leftovers are therefore removed first, and the setup is complete only when the
+QDevice votes on every node.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ _LOOK = 20.0
 _INSTALL_SECONDS = 300.0
 _ON_NODE, _ON_SERVER = "corosync-qdevice", "corosync-qnetd"
 
-# An update fails where one of several sources does, such as that for subscribers: the others suffice.
+# Ignore a failure of apt-get update: one repository, such as the enterprise one, may fail while the others suffice.
 _INSTALL = "export DEBIAN_FRONTEND=noninteractive; apt-get -q update; apt-get -q -y install "
 _PURGE = (
     "systemctl disable --now corosync-qnetd; export DEBIAN_FRONTEND=noninteractive; "
@@ -42,15 +43,15 @@ _CLEAN = f"systemctl disable --now corosync-qdevice; rm -rf /etc/corosync/qdevic
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on.
+    """The facts on which the plan of a QDevice change depends.
 
     Attributes:
-        through: the node that runs ``pvecm``, and logs in to the server.
-        configured: has corosync.conf a QDevice?
-        works: does the QDevice vote on every node already?
-        lacking: the nodes without the package.
-        server_lacks: does the server's service not run?
-        within: seconds that quorum may take to settle.
+        through: the node that runs ``pvecm`` and logs in to the QNetd server.
+        configured: whether corosync.conf has a QDevice.
+        works: whether the QDevice already votes on every node.
+        lacking: the nodes without the corosync-qdevice package.
+        server_lacks: true if corosync-qnetd is not running on the server.
+        within: seconds to wait for quorum to settle.
     """
 
     nodes: tuple[str, ...]
@@ -64,10 +65,10 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class _QdeviceChange(Procedure[Premise]):
-    """What both commands share.
+    """Base class of the procedures that set up and remove a QDevice.
 
     Attributes:
-        qnetd: the server's IP address; empty where there is no QDevice to remove.
+        qnetd: the IP address of the QNetd server; empty if there is no QDevice to remove.
     """
 
     reads: ClassVar[frozenset[Section]] = _READS
@@ -79,16 +80,14 @@ class _QdeviceChange(Procedure[Premise]):
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} cluster.qdevice-status"
 
     @property
     def qnetd_address(self) -> str:
-        """The server that gives the vote."""
         return self.qnetd
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return the cluster's nodes, who can log in to the server, and what they and the server lack."""
+        """Return the cluster's nodes, a node that can log in to the QNetd server, and the missing packages."""
         nodes, timers = qnetd.names(facts), cluster_timers(facts)
         if not nodes or timers is None:
             raise Refused(
@@ -108,7 +107,7 @@ class _QdeviceChange(Procedure[Premise]):
 
 @dataclass(frozen=True, slots=True)
 class SetUpQdevice(_QdeviceChange):
-    """Give the cluster the vote of a QNetd server; *install* what is missing for it, on the nodes and on the server."""
+    """Set up a QDevice. With ``install``, first install missing packages on the nodes and on the QNetd server."""
 
     name: ClassVar[str] = "cluster.qdevice-setup"
     depends_on: ClassVar[tuple[str, ...]] = ("conf_running_file",)
@@ -117,29 +116,26 @@ class SetUpQdevice(_QdeviceChange):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"set up the QDevice on {self.qnetd}"
 
     @property
     def nothing_to_do_reason(self) -> str:
-        """Why nothing has to be done, where there is no step."""
         return f"the QDevice on {self.qnetd} already provides its vote to every node"
 
     @property
     def afterwards(self) -> tuple[str, ...]:
-        """What the operator has to know from now on."""
         return (
             "The QDevice must be set up again whenever the number of nodes changes. cluster.remove handles this "
             f"automatically. To add a node: {PROGRAM} -H NODE cluster.join --redo-qdevice",
         )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what speaks against it, and what is taken away first."""
+        """Yield the blockers of the setup, and the leftovers that are removed first."""
         yield from qnetd.setup_findings(facts, install=self.install)
         yield from qnetd.leftovers(facts)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield one lane, none where the QDevice works: leftovers go, packages come, the QDevice is set up."""
+        """Yield one lane that removes leftovers, installs packages and sets up the QDevice, unless it works."""
         if premise.works:
             return
         steps = [_clean_step(premise)]
@@ -149,31 +145,31 @@ class SetUpQdevice(_QdeviceChange):
 
     def _packages(self, premise: Premise) -> Step:
         tasks = {(node, _ON_NODE): _install(node) for node in premise.lacking}
-        what = [f"{_ON_NODE} on {', '.join(premise.lacking)}"] if premise.lacking else []
+        packages = [f"{_ON_NODE} on {', '.join(premise.lacking)}"] if premise.lacking else []
         if premise.server_lacks:
             tasks[premise.through, _ON_SERVER] = _install_on_server(premise.through, self.qnetd)
-            what.append(f"{_ON_SERVER} on {self.qnetd}")
+            packages.append(f"{_ON_SERVER} on {self.qnetd}")
         done = partial(qnetd.equipped, nodes=premise.nodes)
-        return _package_step("qdevice/install", f"install {' and '.join(what)}", tasks, done)
+        return _package_step("qdevice/install", f"install {' and '.join(packages)}", tasks, done)
 
     def _set_up(self, premise: Premise) -> Step:
-        through, nodes, within = premise.through, premise.nodes, premise.within
-        step = restore_qdevice_step(through, self.qnetd, within=within)
+        through, nodes, timeout = premise.through, premise.nodes, premise.within
+        step = restore_qdevice_step(through, self.qnetd, within=timeout)
         return replace(
             step,
             title=f"set up the QDevice on {self.qnetd} (new total: {len(nodes) + 1} votes)",
             act=(*able(through, nodes, self.qnetd), *step.act),
             settled=(*step.settled, partial(qnetd.under_way, through=through, task=TASK)),
-            undo=drop_qdevice_step(through, nodes, within=within, title="remove the QDevice"),
+            undo=drop_qdevice_step(through, nodes, within=timeout, title="remove the QDevice"),
         )
 
 
 @dataclass(frozen=True, slots=True)
 class RemoveQdevice(_QdeviceChange):
-    """Take the QDevice out of the cluster.
+    """Remove the QDevice from the cluster.
 
     Attributes:
-        purge_host: also remove the service from the server, where nobody else uses it?
+        purge_host: also uninstall corosync-qnetd from the server, provided that no other cluster uses it.
     """
 
     name: ClassVar[str] = "cluster.qdevice-remove"
@@ -183,29 +179,26 @@ class RemoveQdevice(_QdeviceChange):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"remove the QDevice on {self.qnetd}" if self.qnetd else "remove the QDevice"
 
     @property
     def nothing_to_do_reason(self) -> str:
-        """Why nothing has to be done, where there is no step."""
         return "the cluster has no QDevice and no leftover QDevice configuration"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what speaks against it."""
         yield from qnetd.away(facts)
         yield from qnetd.leftovers(facts)
         if self.purge_host:
             yield from qnetd.purge_findings(facts)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield one lane: the QDevice, what is left of it, the server's service."""
+        """Yield one lane that removes the QDevice, its leftovers and, if requested, corosync-qnetd."""
         steps = []
         if premise.configured:
             title = f"remove the QDevice on {self.qnetd} (new total: {len(premise.nodes)} votes)"
             drop = drop_qdevice_step(premise.through, premise.nodes, within=premise.within, title=title)
-            again = restore_qdevice_step(premise.through, self.qnetd, within=premise.within)
-            steps.append(replace(drop, undo=again))
+            restore = restore_qdevice_step(premise.through, self.qnetd, within=premise.within)
+            steps.append(replace(drop, undo=restore))
         steps.append(_clean_step(premise))
         if self.purge_host:
             steps.append(self._purge(premise.through))
@@ -222,7 +215,7 @@ class RemoveQdevice(_QdeviceChange):
 
 
 def _package_step(name: str, title: str, tasks: Mapping[tuple[str, str], Command], done: Check) -> Step:
-    """Return a step of detached *tasks*, each by its node and its name there."""
+    """Return a step that runs the detached *tasks*, which are keyed by node and task name."""
     return Step(
         id=name,
         title=title,
@@ -236,7 +229,7 @@ def _package_step(name: str, title: str, tasks: Mapping[tuple[str, str], Command
 
 
 def _clean_step(premise: Premise) -> Step:
-    """Return the step that takes away what an earlier setup or removal has left, which broke off."""
+    """Return the step that removes the leftovers of an interrupted QDevice setup or removal."""
     nodes, through = premise.nodes, premise.through
     remove = Command(through, ("pvecm", "qdevice", "remove"), REMOVE_SECONDS)
     clean = tuple(Command(node, ("/bin/sh", "-c", _CLEAN), 30.0, note=_CLEAN) for node in nodes)

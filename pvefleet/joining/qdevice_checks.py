@@ -1,4 +1,4 @@
-"""``cluster.qdevice-status`` as a pure function of the facts. The vote and the state count, not that a daemon lives."""
+"""Build the ``cluster.qdevice-status`` report. Health is judged by vote and state, not by a running daemon."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from pvefleet.status.checks import status_findings
 
 @dataclass(frozen=True, slots=True)
 class QdeviceNodeRow:
-    """One node's QDevice.
+    """The QDevice status of one node.
 
     Attributes:
-        node: the node.
-        state: ``Connected``, another word of corosync-qdevice's, or why it says nothing.
-        votes: does it get the vote? None where the node does not say.
-        reaches: does it reach the server's port? None where it was not asked.
+        node: the node's name.
+        state: the state that corosync-qdevice reports, such as ``Connected``, or the reason why it could not be read.
+        votes: whether the node receives the QDevice's vote; None if the node does not report this.
+        reaches: whether the node can reach the QNetd server's port; None if this was not tested.
     """
 
     node: str
@@ -35,12 +35,12 @@ class QdeviceNodeRow:
 
 @dataclass(frozen=True, slots=True)
 class QnetdRow:
-    """The QNetd server by its own word.
+    """The status that the QNetd server reports.
 
     Attributes:
-        hostname: its name.
-        runs: does the service run?
-        clusters: names of those that it serves now.
+        hostname: the server's hostname.
+        runs: whether corosync-qnetd is running.
+        clusters: the names of the clusters that are currently connected.
     """
 
     hostname: str
@@ -50,12 +50,12 @@ class QnetdRow:
 
 @dataclass(frozen=True, slots=True)
 class QdeviceReport(ClusterReport):
-    """The whole of ``cluster.qdevice-status``.
+    """The result of ``cluster.qdevice-status``.
 
     Attributes:
-        qdevice: the device; None where the cluster has none.
-        nodes: one row per node that answered; none without a device.
-        server: None where no node can log in to it.
+        qdevice: the QDevice; None if the cluster has none.
+        nodes: one row per responding node; empty without a QDevice.
+        server: the QNetd server; None if no node can log in to it.
     """
 
     about = "the QDevice"
@@ -67,18 +67,18 @@ class QdeviceReport(ClusterReport):
 
 _VOTE = "V"
 _TOLD = ("QDV", "QUO", "NOD", "OUT")
-"""Of what a status finds, what also tells why a vote is missing, or was not seen."""
+"""Code prefixes of the status findings that can explain a missing or unknown vote."""
 _BUILD = frozenset({TWO_NODES_WITHOUT_QDEVICE, EVEN_VOTES, QDEVICE_VOTES_DO_NOT_FIT})
-"""Of how the cluster is built, what a QDevice is about."""
+"""The architecture findings that concern a QDevice."""
 
 
 def qdevice_report(facts: ClusterFacts) -> QdeviceReport:
-    """Return how the QDevice stands, by every node's word and by the server's."""
-    among = membership(facts)
-    row = qdevice_row(facts, among)
+    """Build the QDevice report from what the nodes and the QNetd server report."""
+    cluster_membership = membership(facts)
+    row = qdevice_row(facts, cluster_membership)
     findings = [
-        *(one for one in status_findings(facts, among) if one.code.startswith(_TOLD)),
-        *(one for one in architecture_findings(facts, among) if one.code in _BUILD),
+        *(finding for finding in status_findings(facts, cluster_membership) if finding.code.startswith(_TOLD)),
+        *(finding for finding in architecture_findings(facts, cluster_membership) if finding.code in _BUILD),
         *qnetd.strangers(facts),
         *qnetd.leftovers(facts),
     ]
@@ -87,19 +87,23 @@ def qdevice_report(facts: ClusterFacts) -> QdeviceReport:
         **common(facts, findings),
         qdevice=row,
         nodes=tuple(_node(node, facts.qnetd) for node in facts.responding_nodes if node.qdevice),
-        server=QnetdRow(server.hostname, server.runs, tuple(one.name for one in server.clusters)) if server else None,
+        server=QnetdRow(server.hostname, server.runs, tuple(cluster.name for cluster in server.clusters))
+        if server
+        else None,
     )
 
 
 def _node(node: NodeFacts, seen: QnetdFacts | None) -> QdeviceNodeRow:
     device, side = node.qdevice, seen.side(node.name) if seen else None
-    said = (
+    state = (
         device.value.state if device and device.value else device.problem.message if device and device.problem else ""
     )
-    own = next((one for one in node.quorum.value.members if one.local), None) if node.quorum.value else None
+    local_member = (
+        next((member for member in node.quorum.value.members if member.local), None) if node.quorum.value else None
+    )
     return QdeviceNodeRow(
         node=node.name,
-        state=said,
-        votes=_VOTE in own.qdevice.split(",") if own and own.qdevice else None,
+        state=state,
+        votes=_VOTE in local_member.qdevice.split(",") if local_member and local_member.qdevice else None,
         reaches=side.reaches if side else None,
     )

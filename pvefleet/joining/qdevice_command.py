@@ -1,4 +1,4 @@
-"""``cluster.qdevice-…``: from a command line to a procedure or a report."""
+"""Build the procedure or report of each ``cluster.qdevice-*`` command."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from pvefleet.joining.qnetd import configured_host, ip_address
 
 
 def setup(host: str, *, install: bool) -> SetUpQdevice:
-    """Return the procedure that gives the cluster the vote of the QNetd server *host*."""
+    """Return the procedure that sets up a QDevice with the QNetd server *host*."""
     return SetUpQdevice(ip_address(host), install=install)
 
 
 def remove(fleet: Fleet, *, purge_host: bool) -> RemoveQdevice:
-    """Return the procedure that takes the QDevice out of the cluster."""
+    """Return the procedure that removes the cluster's QDevice."""
     host = configured_host(fleet.facts())
     if purge_host and not host:
         raise UsageError(
@@ -29,7 +29,7 @@ def remove(fleet: Fleet, *, purge_host: bool) -> RemoveQdevice:
 
 
 def status(fleet: Fleet) -> QdeviceReport:
-    """Return how the QDevice stands; of a recording, what the nodes' own tools said."""
+    """Return the QDevice report. When a recording is replayed, the QNetd server is not queried."""
     facts = fleet.facts()
     if fleet.replay is None:
         facts = replace(facts, qnetd=ask_qnetd(fleet, configured_host(facts)))

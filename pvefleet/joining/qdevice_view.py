@@ -1,4 +1,4 @@
-"""Text of ``cluster.qdevice-status``."""
+"""Print the ``cluster.qdevice-status`` report."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _UNSEEN: Cell = ("?", "unseen")
 
 
 def print_qdevice(report: QdeviceReport, console: Console) -> None:
-    """Print the device, its server, a line per node, and the findings."""
+    """Print the QDevice, its QNetd server, a row per node, and the findings."""
     absent = Text(f"none; to add one: {PROGRAM} cluster.qdevice-setup IP", "unseen")
     device = qdevice_text(report.qdevice) if report.qdevice else absent
     lines = [("QDevice", device)]

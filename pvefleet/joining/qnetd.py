@@ -1,4 +1,4 @@
-"""Setting a QDevice up and removing it: can it be done, is everything there, is anything left?"""
+"""Findings and gates for setting up and removing a QDevice: prerequisites, packages and leftovers."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ _SERVICE = "corosync-qnetd"
 
 
 def ip_address(text: str) -> str:
-    """Return the IP address that was typed for a QNetd server; anything else is refused."""
+    """Return the normalized IP address of a QNetd server. Raise :class:`UsageError` if *text* is not an IP address."""
     try:
         return str(ipaddress.ip_address(text))
     except ValueError as error:
@@ -46,9 +46,9 @@ def ip_address(text: str) -> str:
 
 
 def configured_host(facts: ClusterFacts) -> str:
-    """Return the address of the QNetd server that corosync.conf names; empty without a QDevice.
+    """Return the address of the QNetd server in corosync.conf; empty without a QDevice.
 
-    A node that looks at itself knows of no hosts.toml, nor what its cluster is called there.
+    A node that collects its own facts has no hosts.toml, so the cluster cannot be identified by its name in that file.
     """
     record = conf_of_record(facts) if facts.here else cluster_conf(facts)
     device = record.conf.qdevice if record else None
@@ -56,72 +56,74 @@ def configured_host(facts: ClusterFacts) -> str:
 
 
 def names(facts: ClusterFacts) -> tuple[str, ...]:
-    """Return the cluster's own nodes, as hosts.toml calls them."""
+    """Return the names of the cluster's nodes as they appear in hosts.toml."""
     return tuple(node.name for node in members(facts).nodes)
 
 
 def works(facts: ClusterFacts, *, address: str) -> bool:
-    """Is the QDevice of this server connected on every node, and does it vote?"""
+    """Return whether the QDevice uses the server at *address*, and is connected and voting on every node."""
     return configured_host(facts) == address and votes_everywhere(members(facts)).met
 
 
 def setup_findings(facts: ClusterFacts, *, install: bool) -> Iterator[Finding]:
-    """Yield what speaks against setting a QDevice up; nothing where it works already. *facts* hold QNETD."""
-    seen = facts.qnetd or _NOBODY
-    if works(facts, address=seen.address):
+    """Yield the findings for setting up a QDevice; none if it already works. *facts* must include QNETD."""
+    qnetd_facts = facts.qnetd or _NOBODY
+    if works(facts, address=qnetd_facts.address):
         return
-    inside, here = names(facts), configured_host(facts)
-    sides = _sides(seen, inside)
-    if here not in ("", seen.address):
-        yield OTHER_QDEVICE.finding(facts.cluster, f"cluster {facts.cluster} already has a QDevice on {here}")
-    if len(inside) % 2:
-        message = f"cluster {facts.cluster} has an odd number of nodes ({len(inside)}), so a QDevice is not recommended"
+    nodes, current_host = names(facts), configured_host(facts)
+    sides = _sides(qnetd_facts, nodes)
+    if current_host not in ("", qnetd_facts.address):
+        yield OTHER_QDEVICE.finding(facts.cluster, f"cluster {facts.cluster} already has a QDevice on {current_host}")
+    if len(nodes) % 2:
+        message = f"cluster {facts.cluster} has an odd number of nodes ({len(nodes)}), so a QDevice is not recommended"
         yield ODD_NUMBER_OF_NODES.finding(facts.cluster, message)
     yield from away(facts)
     yield from _without_link_0(facts)
-    yield from _part_of_the_cluster(seen)
+    yield from _part_of_the_cluster(qnetd_facts)
     for side in sides:
         if not (side.installed or install):
             yield QDEVICE_NOT_INSTALLED.finding(side.node, f"corosync-qdevice is not installed on {side.node}")
-    yield from _server(seen, sides, install=install)
+    yield from _server(qnetd_facts, sides, install=install)
     yield from strangers(facts)
-    signed = seen.server is not None and facts.cluster in seen.server.signed
-    # Nodes that have keys still, or are connected by that name, say whose it is: both are findings of their own.
-    told = any(_left(side) for side in sides) or _strangers(facts)
-    if signed and not here and not told:
-        message = f"QNetd server {seen.address} has already issued a certificate for a cluster named {facts.cluster}"
-        yield QNETD_CERTIFICATE_THERE.finding(seen.address, message)
+    signed = qnetd_facts.server is not None and facts.cluster in qnetd_facts.server.signed
+    # Leftover keys on a node, or a client with this cluster name, explain the certificate and have their own findings.
+    already_reported = any(_left(side) for side in sides) or _strangers(facts)
+    if signed and not current_host and not already_reported:
+        message = (
+            f"QNetd server {qnetd_facts.address} has already issued a certificate for a cluster named {facts.cluster}"
+        )
+        yield QNETD_CERTIFICATE_THERE.finding(qnetd_facts.address, message)
 
 
 def host_findings(seen: QnetdFacts, nodes: Sequence[str]) -> Iterator[Finding]:
-    """Yield what speaks against a machine as the QNetd server of *nodes*, which need not be a cluster yet.
+    """Yield the findings for using a host as the QNetd server of *nodes*, which need not be a cluster yet.
 
-    Packages that are missing do not: they can be installed.
+    Missing packages are not reported, because they can be installed.
     """
     yield from _part_of_the_cluster(seen)
     yield from _server(seen, _sides(seen, nodes), install=True)
 
 
 def away(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield the nodes of the nodelist that are no members now."""
+    """Yield a finding for each node in the nodelist that is not currently a member."""
     for name in names(facts):
         if standing(facts, name) is not Standing.MEMBER:
             yield NODE_AWAY_FROM_QDEVICE_SETUP.finding(name, f"{name} is offline, but QDevice changes need all nodes")
 
 
 def strangers(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield those who are connected to the server by our cluster's name, and are none of its nodes."""
-    found = _strangers(facts)
-    if facts.qnetd and found:
+    """Yield a finding if the QNetd server has clients that use this cluster's name but are not its nodes."""
+    clients = _strangers(facts)
+    if facts.qnetd and clients:
         message = (
             f"QNetd server {facts.qnetd.address} has a client that uses the cluster name {facts.cluster}, "
             "but is not a node of this cluster"
         )
-        yield QNETD_KNOWS_NAMESAKE.finding(facts.qnetd.address, message, found)
+        yield QNETD_KNOWS_NAMESAKE.finding(facts.qnetd.address, message, clients)
 
 
 def leftovers(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield the nodes that have something of a QDevice while the cluster has none."""
+    """Yield a finding for each node with QDevice leftovers, if the cluster has no QDevice."""
     if configured_host(facts):
         return
     for side in _sides(facts.qnetd or _NOBODY, names(facts)):
@@ -130,51 +132,55 @@ def leftovers(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def purge_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield what speaks against taking the QNetd server's service away."""
-    seen = facts.qnetd or _NOBODY
-    if seen.server is None:
-        yield _no_login(seen, seen.sides)
+    """Yield the blockers for uninstalling corosync-qnetd from the server."""
+    qnetd_facts = facts.qnetd or _NOBODY
+    if qnetd_facts.server is None:
+        yield _no_login(qnetd_facts, qnetd_facts.sides)
         return
-    others = (*_others(seen.server, facts.cluster), *_strangers(facts))
+    others = (*_others(qnetd_facts.server, facts.cluster), *_strangers(facts))
     if others:
-        message = f"QNetd server {seen.address} is also used by {', '.join(others)}"
-        yield QNETD_USED_BY_OTHERS.finding(seen.address, message)
+        message = f"QNetd server {qnetd_facts.address} is also used by {', '.join(others)}"
+        yield QNETD_USED_BY_OTHERS.finding(qnetd_facts.address, message)
 
 
 def login(facts: ClusterFacts) -> str:
-    """Return the first of the cluster's nodes that can log in to the server, else its first node."""
-    inside = names(facts)
-    able = (side.node for side in _sides(facts.qnetd or _NOBODY, inside) if side.server)
-    return next(able, inside[0] if inside else "")
+    """Return the first cluster node that can log in to the QNetd server, or else the first cluster node."""
+    nodes = names(facts)
+    with_login = (side.node for side in _sides(facts.qnetd or _NOBODY, nodes) if side.server)
+    return next(with_login, nodes[0] if nodes else "")
 
 
 def lacking(facts: ClusterFacts) -> tuple[str, ...]:
-    """Return the cluster's nodes without corosync-qdevice."""
+    """Return the cluster nodes on which corosync-qdevice is not installed."""
     return tuple(side.node for side in _sides(facts.qnetd or _NOBODY, names(facts)) if not side.installed)
 
 
 def serves(facts: ClusterFacts) -> Verdict:
-    """Does the server's service run?"""
-    seen = facts.qnetd or _NOBODY
-    return MET if seen.server and seen.server.runs else unmet(f"{_SERVICE} is not running on {seen.address}")
+    """Check that corosync-qnetd is running on the server."""
+    qnetd_facts = facts.qnetd or _NOBODY
+    return (
+        MET
+        if qnetd_facts.server and qnetd_facts.server.runs
+        else unmet(f"{_SERVICE} is not running on {qnetd_facts.address}")
+    )
 
 
 def equipped(facts: ClusterFacts, *, nodes: Sequence[str]) -> Verdict:
-    """Has every node its package, does the server's service run, and do they reach it?"""
-    seen = facts.qnetd or _NOBODY
+    """Check that all *nodes* have corosync-qdevice and can reach the server, and that corosync-qnetd is running."""
+    qnetd_facts = facts.qnetd or _NOBODY
     for node in nodes:
-        side = seen.side(node)
+        side = qnetd_facts.side(node)
         if side is None:
             return unmet(f"could not determine whether corosync-qdevice is installed on {node}")
         if not side.installed:
             return unmet(f"corosync-qdevice is not installed on {node}")
         if not side.reaches:
-            return unmet(f"{node} cannot reach QNetd server {seen.address} on TCP port 5403")
+            return unmet(f"{node} cannot reach QNetd server {qnetd_facts.address} on TCP port 5403")
     return serves(facts)
 
 
 def nothing_left(facts: ClusterFacts, *, nodes: Sequence[str], through: str, task: str) -> Verdict:
-    """Is nothing left of an earlier QDevice? What works, or is being set up right now, is not left over."""
+    """Check that an earlier QDevice left nothing behind. A working QDevice or a running setup is not a leftover."""
     running = task_on(facts, node=through, task=task)
     if (running and running.runs) or votes_everywhere(members(facts)).met:
         return MET
@@ -188,29 +194,31 @@ def nothing_left(facts: ClusterFacts, *, nodes: Sequence[str], through: str, tas
 
 
 def under_way(facts: ClusterFacts, *, through: str, task: str) -> Verdict:
-    """May it still come to something? Where no command runs and nothing is configured, waiting is no use."""
+    """Fail permanently if the setup task has ended without configuring a QDevice, because waiting cannot help."""
     record = cluster_conf(facts)
-    nothing = record is not None and record.conf.qdevice is None
-    ended = nothing and idle(facts, node=through, task=task).met
+    unconfigured = record is not None and record.conf.qdevice is None
+    ended = unconfigured and idle(facts, node=through, task=task).met
     return failed_permanently("pvecm qdevice setup ended without configuring a QDevice") if ended else MET
 
 
 def unused(facts: ClusterFacts) -> Verdict:
-    """Does the server serve nobody any more, by its connections and by the certificates it has made?"""
-    seen = facts.qnetd or _NOBODY
-    if seen.server is None:
-        return unmet(f"the client list of QNetd server {seen.address} could not be read")
-    others = _others(seen.server, facts.cluster) or tuple(one.name for one in seen.server.clusters)
-    return unmet(f"QNetd server {seen.address} is still used by {', '.join(others)}") if others else MET
+    """Check that the QNetd server has no clients and has issued no certificates to other clusters."""
+    qnetd_facts = facts.qnetd or _NOBODY
+    if qnetd_facts.server is None:
+        return unmet(f"the client list of QNetd server {qnetd_facts.address} could not be read")
+    others = _others(qnetd_facts.server, facts.cluster) or tuple(
+        cluster.name for cluster in qnetd_facts.server.clusters
+    )
+    return unmet(f"QNetd server {qnetd_facts.address} is still used by {', '.join(others)}") if others else MET
 
 
 def gone(facts: ClusterFacts) -> Verdict:
-    """Has the server corosync-qnetd no more?"""
-    seen = facts.qnetd or _NOBODY
-    if seen.server is None:
-        return unmet(f"could not determine whether corosync-qnetd is installed on {seen.address}")
-    there = seen.server.installed or seen.server.runs
-    return unmet(f"corosync-qnetd is still installed or running on {seen.address}") if there else MET
+    """Check that corosync-qnetd is neither installed nor running on the server."""
+    qnetd_facts = facts.qnetd or _NOBODY
+    if qnetd_facts.server is None:
+        return unmet(f"could not determine whether corosync-qnetd is installed on {qnetd_facts.address}")
+    present = qnetd_facts.server.installed or qnetd_facts.server.runs
+    return unmet(f"corosync-qnetd is still installed or running on {qnetd_facts.address}") if present else MET
 
 
 def _sides(seen: QnetdFacts, nodes: Sequence[str]) -> tuple[QnetdSide, ...]:
@@ -222,18 +230,20 @@ def _left(side: QnetdSide) -> str:
 
 
 def _others(server: QnetdServer, own: str) -> tuple[str, ...]:
-    return tuple(sorted({*(one.name for one in server.clusters), *server.signed} - {own}))
+    return tuple(sorted({*(cluster.name for cluster in server.clusters), *server.signed} - {own}))
 
 
 def _strangers(facts: ClusterFacts) -> tuple[str, ...]:
-    seen, record = facts.qnetd or _NOBODY, cluster_conf(facts)
-    if seen.server is None or record is None:
+    qnetd_facts, record = facts.qnetd or _NOBODY, cluster_conf(facts)
+    if qnetd_facts.server is None or record is None:
         return ()
-    running = {side.node for side in seen.sides if side.runs}
+    running = {side.node for side in qnetd_facts.sides if side.runs}
     aliases = {node.pve_name: node.name for node in facts.nodes}
-    ours = {node.nodeid for node in record.conf.nodes if aliases.get(node.name or "") in running}
-    clients = [one for cluster in seen.server.clusters if cluster.name == facts.cluster for one in cluster.clients]
-    return tuple(f"node {one.nodeid} from {one.address}" for one in clients if one.nodeid not in ours)
+    own_ids = {node.nodeid for node in record.conf.nodes if aliases.get(node.name or "") in running}
+    clients = [
+        client for cluster in qnetd_facts.server.clusters if cluster.name == facts.cluster for client in cluster.clients
+    ]
+    return tuple(f"node {client.nodeid} from {client.address}" for client in clients if client.nodeid not in own_ids)
 
 
 def _without_link_0(facts: ClusterFacts) -> Iterator[Finding]:
@@ -245,23 +255,25 @@ def _without_link_0(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _part_of_the_cluster(seen: QnetdFacts) -> Iterator[Finding]:
-    own = next((side.node for side in seen.sides if side.is_server), None)
+    server_node = next((side.node for side in seen.sides if side.is_server), None)
     guests = sorted({vmid for side in seen.sides for vmid in side.guests})
-    if own:
-        yield QNETD_IN_CLUSTER.finding(seen.address, f"QNetd server {seen.address} is {own}, a node of this cluster")
+    if server_node:
+        yield QNETD_IN_CLUSTER.finding(
+            seen.address, f"QNetd server {seen.address} is {server_node}, a node of this cluster"
+        )
     elif guests:
         message = f"QNetd server {seen.address} is guest {guests[0]}, which runs in this cluster"
         yield QNETD_IN_CLUSTER.finding(seen.address, message)
 
 
 def _server(seen: QnetdFacts, sides: Sequence[QnetdSide], *, install: bool) -> Iterator[Finding]:
-    """What is told of the port counts only where somebody could listen on it."""
+    """Yield the findings for the QNetd server. An unreachable port is reported only if corosync-qnetd is running."""
     if seen.server is None:
         yield _no_login(seen, sides)
     elif not seen.server.runs:
         if not install:
-            how = "is not running" if seen.server.installed else "is not installed"
-            yield QNETD_NOT_RUNNING.finding(seen.address, f"{_SERVICE} {how} on {seen.address}")
+            problem = "is not running" if seen.server.installed else "is not installed"
+            yield QNETD_NOT_RUNNING.finding(seen.address, f"{_SERVICE} {problem} on {seen.address}")
     else:
         for side in sides:
             if not side.reaches:

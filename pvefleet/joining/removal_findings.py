@@ -1,4 +1,4 @@
-"""What speaks against taking nodes out of the cluster, and the inventory of all that names them."""
+"""Findings for ``cluster.remove``: its blockers, and the settings that still refer to the removed nodes."""
 
 from __future__ import annotations
 
@@ -42,14 +42,14 @@ _MOVES = {
     ("lxc", True): "pct migrate $id {target} --restart 1",
     ("lxc", False): "pct migrate $id {target}",
 }
-"""Type of a guest and whether it runs, to the command that moves it."""
+"""The migration command for a guest, by guest type and whether the guest is running."""
 _SIDS = {"qemu": "vm", "lxc": "ct"}
 
 
 def removal_findings(facts: ClusterFacts, names: Sequence[str], *, dead: bool, provable: bool) -> Iterator[Finding]:
-    """Yield the findings of a removal, whose options are those of ``RemoveNode``.
+    """Yield the findings for removing the nodes *names*. See ``RemoveNode`` for *dead* and *provable*.
 
-    *facts* hold HA, EVIDENCE, GUESTS, MENTIONS, REPLICATION, GUEST_CONFIGS and ZFS.
+    *facts* must include HA, EVIDENCE, GUESTS, MENTIONS, REPLICATION, GUEST_CONFIGS and ZFS.
     """
     staying = tuple(name for name in expected.present(facts) if name not in names)
     if not staying:
@@ -68,9 +68,9 @@ def removal_findings(facts: ClusterFacts, names: Sequence[str], *, dead: bool, p
     runs = removal.runs(facts, names, dead=dead)
     device = removal.device_to_remove(facts, names, runs=runs)
     if device:
-        away = ", ".join(name for name in expected.absent(facts) if name not in names)
-        how = f"must be removed after {away} is back online" if away and not runs else "will also be removed"
-        yield QDEVICE_GOES_TOO.finding(facts.cluster, f"the QDevice on {device} {how}", server=device)
+        offline = ", ".join(name for name in expected.absent(facts) if name not in names)
+        timing = f"must be removed after {offline} is back online" if offline and not runs else "will also be removed"
+        yield QDEVICE_GOES_TOO.finding(facts.cluster, f"the QDevice on {device} {timing}", server=device)
 
 
 def _dead(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
@@ -84,11 +84,11 @@ def _dead(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
 
 
 def _last_data(facts: ClusterFacts, node: NodeFacts, names: Sequence[str]) -> Iterator[Finding]:
-    """Yield the guests of others whose data may be on a dead node's disks alone."""
+    """Yield a finding if the dead *node* may hold the only data of guests that belong to other nodes."""
     view = replication_view(facts, membership(facts))
     copied = {job.guest for job in view.jobs if copies_to(view, job) == node.name}
-    going = [one for one in last_copy.copies_on(facts, names) if one[0] in copied]
-    lost = [f"{one.subject}: {', '.join(one.evidence)}" for one in last_copy.findings(facts, going)]
+    dropped = [replica for replica in last_copy.copies_on(facts, names) if replica[0] in copied]
+    lost = [f"{finding.subject}: {', '.join(finding.evidence)}" for finding in last_copy.findings(facts, dropped)]
     if lost:
         yield DEAD_NODE_HAS_LAST_DATA.finding(
             node.name, f"{node.name} may hold the only remaining data of {count(len(lost), 'guest')}", lost
@@ -96,10 +96,12 @@ def _last_data(facts: ClusterFacts, node: NodeFacts, names: Sequence[str]) -> It
 
 
 def _alive(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str], *, provable: bool) -> Iterator[Finding]:
-    place = standing(facts, node.name)
-    if place is Standing.AWAY or (place is Standing.MEMBER and not node.responded):
-        how = "offline in corosync" if node.responded else "unreachable"
-        yield NODE_DOES_NOT_TAKE_PART.finding(node.name, f"cannot shut down {node.name} for removal: the node is {how}")
+    state = standing(facts, node.name)
+    if state is Standing.AWAY or (state is Standing.MEMBER and not node.responded):
+        problem = "offline in corosync" if node.responded else "unreachable"
+        yield NODE_DOES_NOT_TAKE_PART.finding(
+            node.name, f"cannot shut down {node.name} for removal: the node is {problem}"
+        )
         return
     empty = removal.empty(facts, node=node.name, pve_name=node.pve_name)
     if not empty.met:
@@ -109,13 +111,13 @@ def _alive(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str], *, prov
     if services:
         message = f"{node.name} runs Ceph services: {', '.join(services)}"
         yield CEPH_ON_LEAVING_NODE.finding(node.name, message, name=node.pve_name)
-    if place is Standing.MEMBER and not provable:
+    if state is Standing.MEMBER and not provable:
         message = f"no BMC is configured to confirm that {node.name} is powered off after its shutdown"
         yield OFF_UNPROVABLE.finding(node.name, message)
 
 
 def _who_moves(facts: ClusterFacts, guests: Sequence[tuple[int, str]]) -> Iterator[str]:
-    """Yield which of a dead node's guests HA has, and which are left to the operator."""
+    """Yield lines that list which of a dead node's guests HA recovers and which need manual recovery."""
     managed = ha_view(facts, membership(facts)).resources
     if managed is None:
         yield "could not determine which of these guests are HA resources"
@@ -130,8 +132,8 @@ def _who_moves(facts: ClusterFacts, guests: Sequence[tuple[int, str]]) -> Iterat
 
 
 def _moves(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str]) -> Iterator[str]:
-    """Yield the commands that move a node's guests away: one for each that HA has, one for each kind of the others."""
-    target = next(one.pve_name for one in facts.nodes if one.name == staying[0])
+    """Yield the commands that migrate a node's guests: one per HA resource, and one loop per kind of non-HA guest."""
+    target = next(peer.pve_name for peer in facts.nodes if peer.name == staying[0])
     managed = ha_view(facts, membership(facts)).resources or {}
     running = node.guest_processes.value if node.guest_processes else None
     others: dict[tuple[str, bool], list[str]] = {}
@@ -146,9 +148,11 @@ def _moves(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str]) -> Iter
 
 
 def _ceph(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str]) -> Iterator[Finding]:
-    """A dead node does not say what it had of Ceph, and Ceph itself is not asked: it may have had some."""
+    """Yield a finding if the cluster uses Ceph. The dead node cannot report its services, and Ceph is not queried."""
     name = node.pve_name
-    if not any(one.ceph_services and one.ceph_services.value for one in facts.responding_nodes if one.name in staying):
+    if not any(
+        peer.ceph_services and peer.ceph_services.value for peer in facts.responding_nodes if peer.name in staying
+    ):
         return
     commands = [
         f"ceph osd out $(ceph osd ls-tree {name})  # then wait for HEALTH_OK",
@@ -162,7 +166,7 @@ def _ceph(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str]) -> Itera
 
 
 def _left_over(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str], *, dead: bool) -> Iterator[Finding]:
-    """Yield what names the node, and what it means that it once was here."""
+    """Yield the settings that refer to *node*, and the consequences of its former membership."""
     lines = mentions.mentions(facts, node.pve_name, staying)
     jobs = mentions.replication_targets(lines, node.pve_name)
     if jobs and not dead:
@@ -171,7 +175,7 @@ def _left_over(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str], *, 
         yield REPLICATION_TARGET_LEAVES.finding(node.name, message, commands, job=jobs[0])
     if not dead:
         lines = tuple(line for line in lines if line.file != mentions.JOBS or line.text.startswith("source "))
-    other = next(one.pve_name for one in facts.nodes if one.name == staying[0])
+    other = next(peer.pve_name for peer in facts.nodes if peer.name == staying[0])
     settings = [
         mentions.advice(line, node.pve_name, other, dead=dead)
         for line in lines
@@ -189,11 +193,11 @@ def _left_over(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str], *, 
 
 
 def _away(facts: ClusterFacts, names: Sequence[str], staying: Sequence[str], *, dead: bool) -> Iterator[Finding]:
-    """Yield what speaks against it in the nodes that are away, and in votes that are missing meanwhile."""
-    fewer = removal.votes_to_expect(facts, names, device=not removal.runs(facts, names, dead=dead))
+    """Yield the findings for offline nodes, and for a temporary loss of quorum during the removal."""
+    lowered_votes = removal.votes_to_expect(facts, names, device=not removal.runs(facts, names, dead=dead))
     proofs = {proof.node: proof for proof in facts.proofs}
     for name in expected.absent(facts):
-        if name not in names and not fewer:
+        if name not in names and not lowered_votes:
             yield NODE_WOULD_MISS_CHANGE.finding(
                 name, f"{name} is offline and would not rejoin the cluster automatically after the nodelist changes"
             )
@@ -204,7 +208,7 @@ def _away(facts: ClusterFacts, names: Sequence[str], staying: Sequence[str], *, 
                 message = f"{name} is offline and has not been checked for signs of life"
                 yield AWAY_NODE_NOT_LOOKED_FOR.finding(name, message)
     status = expected.view(facts)
-    if fewer and not dead and status is not None and status.quorate and not cluster_health.disarmed(facts).met:
+    if lowered_votes and not dead and status is not None and status.quorate and not cluster_health.disarmed(facts).met:
         for name in cluster_health.armed_nodes(removal.among(facts, staying)):
             message = f"{name} would temporarily lose quorum while its HA watchdog is armed"
             yield WATCHDOG_WOULD_FIRE.finding(name, message)

@@ -1,7 +1,8 @@
-"""``cluster.remove``: nodes leave for good. One that lives is emptied and shut down first; dead ones go together.
+"""``cluster.remove``: permanently remove one running node, or several dead nodes together.
 
-``pvecm delnode`` checks nothing: neither guests nor whether the node is alive. All of that is done here, and what names
-the node is kept in every other node's backup before anything is taken away.
+A running node is emptied and shut down first. ``pvecm delnode`` checks neither for guests nor whether the node is
+alive, so this procedure does. Before anything is deleted, the configuration that refers to the node is backed up on
+every other node.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ from pvefleet.migration.migrate import row_of
 from pvefleet.replication.replication_steps import COPY_READS
 
 _SHUTDOWN = 300.0
-"""Seconds that a node without guests gets to shut down and to be proven off."""
+"""Seconds allowed for a node without guests to shut down and be confirmed off."""
 _LOOK = 15.0
 _PROOF = frozenset({Section.HA, Section.EVIDENCE})
 
@@ -53,7 +54,7 @@ name=$1 folder=/etc/pve/nodes/$1
 if [ -d "$folder" ]; then
   guests=$(find "$folder" -name '*.conf' '(' -path '*/qemu-server/*' -o -path '*/lxc/*' ')') || exit 1
   if [ -z "$guests" ]; then
-    # A directory with anything in it does not go by rmdir: a guest that has come there since is not removed.
+    # rmdir fails on a non-empty directory, which protects a guest configuration that has appeared since the check.
     for inner in "$folder/qemu-server" "$folder/lxc"; do
       [ ! -d "$inner" ] || {{ find "$inner" -type f ! -name '*.conf' -delete; rmdir "$inner"; }} || exit 1
     done
@@ -63,7 +64,7 @@ if [ -d "$folder" ]; then
   fi
 fi
 without() {{
-  # without FILE PROGRAM: FILE loses the lines that the program leaves out; it is replaced whole, or not at all.
+  # without FILE PROGRAM: filter FILE through an awk program. FILE is replaced atomically, or left unchanged.
   [ -f "$1" ] || return 0
   all=$(timeout 5 {READ_WHOLE} if="$1") && [ -n "$all" ] || return 1
   printf '%s\\n' "$all" | awk -v name="$name" "$2" >"$1.pvefleet" && [ -s "$1.pvefleet" ] ||
@@ -71,7 +72,7 @@ without() {{
   if cmp -s "$1" "$1.pvefleet"; then rm -f "$1.pvefleet"; else mv -T "$1.pvefleet" "$1"; fi
 }}
 without /etc/pve/priv/authorized_keys '$NF != "root@" name'
-# Its address stands there on a line of its own, with the same key. Machines that were cloned may share one.
+# The IP address of the node has a separate line with the same key. Keep that line if a cloned node shares the key.
 without /etc/pve/priv/known_hosts '
   function own(all,   names, i) {{
     split(all, names, ",")
@@ -91,18 +92,19 @@ without /etc/pve/priv/known_hosts '
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on.
+    """The facts on which the plan of a removal depends.
 
     Attributes:
-        leaving: in order.
-        addresses: where they are, by name.
-        away: other nodes of the nodelist that are no members.
-        runs: is the node a member, so that it has to be shut down first?
-        device: where the QDevice's server is; empty without one, or where it stays.
-        within: seconds that quorum and a writable /etc/pve may take.
-        emptied: how its guests leave it first; None where that was not asked for.
-        jobs: the replication jobs of these guests. Some of them lead back to it then; each group is removed together.
-        rests: is it in maintenance already? HA has to forget that while it still knows the node.
+        leaving: the nodes to remove, in order.
+        addresses: the address of each of those nodes, by name.
+        away: the other nodes in the nodelist that are offline.
+        runs: whether the node is a member and must therefore be shut down first.
+        device: the QNetd server of the QDevice to remove; empty if there is no QDevice, or if it is kept.
+        within: seconds to wait for quorum and a writable /etc/pve.
+        emptied: the plan for draining the node; None if no drain was requested.
+        jobs: the replication jobs of the drained guests, some of which will then target the node. Each group is deleted
+            in one step.
+        rests: whether the node is already in HA maintenance mode, which must be disabled while HA still knows the node.
     """
 
     leaving: tuple[Leaving, ...]
@@ -117,26 +119,26 @@ class Premise:
 
 
 def device_later(premise: Premise) -> tuple[str, ...]:
-    """Return what is to be done about a QDevice that has to go, while somebody is away without whom it cannot."""
+    """Return the follow-up note for a QDevice that must be removed, but cannot be while other nodes are offline."""
     if premise.runs or not premise.device or not premise.away:
         return ()
-    away = ", ".join(premise.away)
+    offline = ", ".join(premise.away)
     return (
         "The QDevice is still set up for the previous number of nodes. "
-        f"Bring {away} back online, then remove the QDevice: {PROGRAM} cluster.qdevice-remove",
+        f"Bring {offline} back online, then remove the QDevice: {PROGRAM} cluster.qdevice-remove",
     )
 
 
 @dataclass(frozen=True, slots=True)
 class RemoveNode(Procedure[Premise]):
-    """Take nodes out of the cluster.
+    """Remove nodes from the cluster.
 
     Attributes:
-        nodes: more than one only where they are dead.
-        dead: are they down for good? Else the one is shut down first.
-        provable: has each of them a management controller that can say that it is off?
-        off: node and how it is known that it is off, for those that no such controller can prove.
-        drain: do its guests go to other nodes first?
+        nodes: the nodes to remove. Several are allowed only if they are dead.
+        dead: whether the nodes are permanently down. Otherwise, the single node is shut down first.
+        provable: whether every node has a BMC that can confirm that it is powered off.
+        off: pairs of a node and how the operator knows that it is off, for nodes that no BMC can confirm.
+        drain: whether to migrate the node's guests to other nodes first.
     """
 
     name: ClassVar[str] = "cluster.remove"
@@ -152,45 +154,41 @@ class RemoveNode(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"remove {', '.join(self.nodes)} from the cluster"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} cluster.status"
 
     @property
     def operator_statements(self) -> Mapping[str, OperatorStatement]:
-        """What the operator states of each node."""
         return {node: OperatorStatement(sentence(node), how) for node, how in self.off}
 
     @property
     def departing_nodes(self) -> tuple[str, ...]:
-        """The nodes that will be gone before the run ends: they keep neither lease nor journal.
+        """The nodes that leave before the run ends, and therefore hold neither the lease nor the run journal.
 
-        One that is emptied first needs both for that. It gives the lease up as it goes down.
+        A node that is drained first needs both for the drain. It releases the lease when it shuts down.
         """
         return () if self.drain else self.nodes
 
     @property
     def optional_for_undo(self) -> tuple[str, ...]:
-        """The node that was emptied: it may be off."""
+        """The drained node, which may already be powered off."""
         return self.nodes if self.drain else ()
 
     @property
     def switched_off(self) -> tuple[str, ...]:
-        """The same."""
+        """The drained node, which the run powers off."""
         return self.optional_for_undo
 
     @property
     def confirmation(self) -> str:
-        """What has to be typed: that the nodes are off, or which are removed where that is proven otherwise."""
+        """The text to type: the statements that the nodes are off or, without such statements, the nodes to remove."""
         return ", ".join(sentence(node) for node, _ in self.off) or f"remove {', '.join(self.nodes)}"
 
     @property
     def afterwards(self) -> tuple[str, ...]:
-        """What the operator has to know and do from now on."""
         return (
             *(
                 f"Keep {node} powered off: it must not boot on this network with its current installation. To reuse "
@@ -206,17 +204,17 @@ class RemoveNode(Procedure[Premise]):
         )
 
     def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
-        """Return the same, and what is to become of a QDevice that could not be removed yet, and of replication."""
+        """Return the general notes, plus notes on a QDevice that is not yet removed and on deleted replication jobs."""
         jobs = [job.id for group in premise.jobs for job in group]
-        lost = (
+        deleted_jobs_note = (
             f"Replication jobs that targeted {self.nodes[0]} after the migration were deleted (possibly "
             f"{', '.join(jobs)}). Check the remaining jobs: {PROGRAM} replication.status"
         )
-        return (*self.afterwards, *device_later(premise), *((lost,) if jobs else ()))
+        return (*self.afterwards, *device_later(premise), *((deleted_jobs_note,) if jobs else ()))
 
     @property
     def after_undo(self) -> tuple[str, ...]:
-        """How a node comes back that has left the nodelist, or was shut down."""
+        """How to bring back a node that was shut down or removed from the nodelist."""
         names = ",".join(self.nodes)
         return (
             f"Power on {names} again. A node that was already removed from the nodelist must be reset and joined "
@@ -224,52 +222,49 @@ class RemoveNode(Procedure[Premise]):
         )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what speaks against it, and everything that names the nodes."""
+        """Yield the blockers of the removal, and the settings that refer to the nodes."""
         found = removal_findings.removal_findings(facts, self.nodes, dead=self.dead, provable=self.provable)
         if not self._empties(facts):
             yield from found
             return
-        yield from (one for one in found if one.code != LEAVING_NODE_HAS_GUESTS)
+        yield from (finding for finding in found if finding.code != LEAVING_NODE_HAS_GUESTS)
         yield from emptying_findings(facts, self.nodes[0], EVERYBODY)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
-        """Return what happens to the nodes and to their guests."""
         action = "powered off and permanently removed" if premise.runs else "permanently removed"
         nodes = f"{action} from the cluster: {listed(self.nodes)}"
         if premise.emptied:
             return (nodes, *drain_impact((premise.emptied,), until="started manually"))
-        left = sorted(vmid for leaving in premise.leaving for vmid, _ in removal.guests_of(facts, leaving.pve_name))
-        return (nodes, f"guests that stay down until they are recovered: {listed(left)}") if left else (nodes,)
+        stranded = sorted(vmid for leaving in premise.leaving for vmid, _ in removal.guests_of(facts, leaving.pve_name))
+        return (nodes, f"guests that stay down until they are recovered: {listed(stranded)}") if stranded else (nodes,)
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
-        """Return where its guests go."""
         node = self.nodes[0]
         return tuple(guest_verdicts(facts, node, EVERYBODY).rows(node)) if self._empties(facts) else ()
 
     def moved(self, premise: Premise) -> tuple[GuestMove, ...]:
-        """Return where the guests are that were migrated."""
         return tuple(map(row_of, premise.emptied.migrations)) if premise.emptied else ()
 
     def _empties(self, facts: ClusterFacts) -> bool:
         return self.drain and removal.runs(facts, self.nodes, dead=self.dead)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return who leaves, who stays, and what quorum takes meanwhile."""
+        """Return the leaving and remaining nodes, and the votes needed for quorum during the removal."""
         record, timers = conf_of_record(facts), cluster_timers(facts)
         staying = tuple(name for name in expected.present(facts) if name not in self.nodes)
         if record is None or timers is None or not staying:
             raise Refused("the corosync membership could not be read from any node that would remain in the cluster")
         through = votes.least_risk_first(facts, staying)[0]
         runs = removal.runs(facts, self.nodes, dead=self.dead)
-        fewer = removal.votes_to_expect(facts, self.nodes, device=not runs)
+        lowered_votes = removal.votes_to_expect(facts, self.nodes, device=not runs)
         pve_names = {node.name: node.pve_name for node in facts.nodes}
-        sums = removal.votes_one_by_one(facts, self.nodes, device=not runs)
+        vote_totals = removal.votes_one_by_one(facts, self.nodes, device=not runs)
         verdicts = guest_verdicts(facts, self.nodes[0], EVERYBODY) if self._empties(facts) else None
         manager = ha_view(facts, membership(facts)).manager
         return Premise(
             leaving=tuple(
-                Leaving(node, pve_names[node], through, staying, fewer, before, after)
-                for node, before, after in zip(self.nodes, sums, sums[1:], strict=False)
+                Leaving(node, pve_names[node], through, staying, lowered_votes, before, after)
+                for node, before, after in zip(self.nodes, vote_totals, vote_totals[1:], strict=False)
             ),
             addresses={node: removal.address(facts, node) for node in self.nodes},
             away=tuple(name for name in expected.absent(facts) if name not in self.nodes),
@@ -282,46 +277,50 @@ class RemoveNode(Procedure[Premise]):
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield one lane: all of them out of the nodelist, as quorum may hang on it; then what is left of them."""
+        """Yield one lane that removes all nodes from the nodelist, since quorum may depend on that, then cleans up."""
         steps: list[Step] = []
-        for at, leaving in enumerate(premise.leaving):
+        for index, leaving in enumerate(premise.leaving):
             if premise.runs:
                 steps.append(self._off(leaving, premise))
             if premise.emptied or premise.rests:
                 steps.append(end_maintenance(leaving))
-            steps.append(self._delnode(leaving, premise, others=self.nodes[at + 1 :]))
+            steps.append(self._delnode(leaving, premise, others=self.nodes[index + 1 :]))
         steps.append(self._tidy(premise.leaving))
-        first, rests = premise.leaving[0], premise.rests
-        before = emptying(first, premise.emptied, premise.jobs, rests=rests) if premise.emptied else ()
-        # The guests are verified while the node can still take them back, and again once the cluster has lost it.
+        first, in_maintenance = premise.leaving[0], premise.rests
+        before = emptying(first, premise.emptied, premise.jobs, rests=in_maintenance) if premise.emptied else ()
+        # Verify the guests while they can still be moved back to the node, and again after the node is removed.
         promises = premise.emptied.promises if premise.emptied else ()
         before = (*before, *guest_state.verification_step(promises, id=f"verify/{first.node}"))
         removing = self._without_device(steps, premise) if premise.device else steps
         yield Lane((*before, *removing, *guest_state.verification_step(promises)))
 
     def _without_device(self, steps: list[Step], premise: Premise) -> tuple[Step, ...]:
-        """Return *steps* with the QDevice taken out: while all are online, or else once those who are not have left.
+        """Return *steps* plus the removal of the QDevice: first if the node is running, last if the nodes are down.
 
-        After a node that was a member an even number gets it back.
+        After a running node is removed, the QDevice is set up again if an even number of nodes remains.
         """
-        staying, through, within = premise.leaving[0].staying, premise.leaving[0].through, premise.within
+        staying, through, timeout = premise.leaving[0].staying, premise.leaving[0].through, premise.within
         if not premise.runs:
-            last = () if device_later(premise) else (drop_qdevice_step(through, staying, within=within),)
+            last = () if device_later(premise) else (drop_qdevice_step(through, staying, within=timeout),)
             return (*steps, *last)
         title = f"remove the QDevice on {premise.device} (new total: {premise.leaving[0].before} votes)"
-        drop = drop_qdevice_step(through, (*staying, *self.nodes), within=within, title=title)
+        drop = drop_qdevice_step(through, (*staying, *self.nodes), within=timeout, title=title)
         if len(staying) % 2:
             return (drop, *steps)
-        again = restore_qdevice_step(through, premise.device, within=within)
-        again = replace(again, title=f"{again.title} (new total: {premise.leaving[-1].after + 1} votes)")
-        drop = replace(drop, act=(*able(through, staying, premise.device), *drop.act), restored_by=again.id)
-        return (drop, *steps, again)
+        restore = restore_qdevice_step(through, premise.device, within=timeout)
+        restore = replace(restore, title=f"{restore.title} (new total: {premise.leaving[-1].after + 1} votes)")
+        drop = replace(drop, act=(*able(through, staying, premise.device), *drop.act), restored_by=restore.id)
+        return (drop, *steps, restore)
 
     def _off(self, leaving: Leaving, premise: Premise) -> Step:
         node, name = leaving.node, leaving.pve_name
-        known = f"/etc/pve/nodes/{name}/ssh_known_hosts /etc/ssh/ssh_known_hosts"
-        options = ("BatchMode=yes", "ConnectTimeout=10", f"HostKeyAlias={name}", f"UserKnownHostsFile={known}")
-        argv = ("ssh", *(word for option in options for word in ("-o", option)), f"root@{premise.addresses[node]}")
+        known_hosts = f"/etc/pve/nodes/{name}/ssh_known_hosts /etc/ssh/ssh_known_hosts"
+        options = ("BatchMode=yes", "ConnectTimeout=10", f"HostKeyAlias={name}", f"UserKnownHostsFile={known_hosts}")
+        argv = (
+            "ssh",
+            *(argument for option in options for argument in ("-o", option)),
+            f"root@{premise.addresses[node]}",
+        )
         step = Step(
             id=f"off/{node}",
             title=f"shut down {node} and verify that it is powered off",
@@ -346,8 +345,8 @@ class RemoveNode(Procedure[Premise]):
         node, staying = leaving.node, leaving.staying
         gate: tuple[Check, ...] = (partial(removal.out, names=(node,)), partial(expected.quorate, names=staying))
         if leaving.votes:
-            everybody = (node, *others, *premise.away)
-            gate = (partial(removal.out, names=everybody), partial(expected.members_are, names=staying))
+            must_be_down = (node, *others, *premise.away)
+            gate = (partial(removal.out, names=must_be_down), partial(expected.members_are, names=staying))
         if not self.dead:
             gate = (partial(removal.empty, node=node, pve_name=leaving.pve_name), *gate)
         return delnode_step(leaving, gate=gate, within=premise.within, reads=_PROOF)

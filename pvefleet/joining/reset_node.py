@@ -1,4 +1,4 @@
-"""``cluster.reset``: a node is separated from a cluster that it is no member of, and can join again."""
+"""``cluster.reset``: remove the cluster configuration from a node that is not a member, so that it can join again."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ _LOOK = 20.0
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on.
+    """The facts on which the plan of a reset depends.
 
     Attributes:
-        storages: those of the node that the cluster uses as well.
-        removal: how it leaves the nodelist, where that still has it.
-        elsewhere: the guests of other nodes whose configuration may go from it: the cluster was seen to have it.
-        untold: is it done at the node's console, while no other node can be told?
+        storages: the node's storages that the cluster also uses.
+        removal: the premise for removing the node from the nodelist; None if this run does not remove it.
+        elsewhere: other nodes' guests whose configuration may be deleted from the node, because the cluster has it too.
+        untold: true if the reset runs on the node's console and no other node can be notified.
     """
 
     storages: tuple[str, ...]
@@ -43,10 +43,10 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class ResetNode(Procedure[Premise]):
-    """Separate a node from what it has of a cluster.
+    """Remove the cluster configuration from a node and make it standalone.
 
     Attributes:
-        accepted: the risks that were taken, as ``CODE:SUBJECT``.
+        accepted: the accepted risks, as ``CODE:SUBJECT``.
         login_keys: the public keys, in base64, that pvefleet may log in with. They stay authorized even if they belong
             to a member. None if they are unknown: then /etc/pve/priv/authorized_keys is left unchanged.
     """
@@ -62,22 +62,18 @@ class ResetNode(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"separate {self.node} from its cluster"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} -H {self.node} cluster.join"
 
     @property
     def confirmation(self) -> str:
-        """What has to be typed."""
         return f"reset {self.node}"
 
     @property
     def afterwards(self) -> tuple[str, ...]:
-        """What the operator can do from now on."""
         keys = f"The other members' root SSH keys were removed from {self.node}, except any key used for this login."
         if self.login_keys is None:
             keys = (
@@ -87,27 +83,27 @@ class ResetNode(Procedure[Premise]):
         return (f"{self.node} is now a standalone node and can join a cluster.", keys)
 
     def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
-        """Return the same, and what is to become of a QDevice that could not be removed yet."""
+        """Return the general notes, plus a note on a nodelist entry or QDevice that could not be removed yet."""
         if premise.untold:
             remove = f"{PROGRAM} cluster.remove {self.node}"
             return (*self.afterwards, f"If {self.node} is still in the cluster's nodelist, run on a member: {remove}")
         return (*self.afterwards, *(remove_node.device_later(premise.removal) if premise.removal else ()))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what speaks against it, and what the node loses."""
+        """Yield the blockers of the reset, and the configuration that the node loses."""
         yield from separation.separation_findings(facts, self.node)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return what has to be disabled on the node, and how it leaves the nodelist."""
-        leaves = None
+        """Return the storages to disable on the node, and how to remove the node from the nodelist."""
+        removal_premise = None
         in_nodelist = removal.listed(facts, self.node) and not separation.last(facts, self.node)
         cut_off = separation.cut_off(facts, self.node)
         if in_nodelist and not cut_off:
-            # It is not shut down: once it is on its own it has nothing by which it could act as a member.
-            leaves = replace(RemoveNode((self.node,)).premise(facts), runs=False)
+            # No shutdown is needed: once it is standalone, the node can no longer act as a member.
+            removal_premise = replace(RemoveNode((self.node,)).premise(facts), runs=False)
         return Premise(
             separation.shared_storages(facts, self.node),
-            leaves,
+            removal_premise,
             separation.may_go(facts, self.node, self.accepted),
             untold=in_nodelist and cut_off,
         )
@@ -123,9 +119,9 @@ class ResetNode(Procedure[Premise]):
         return tuple(lines)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield one lane: the node first, so that it can have quorum with nobody when it leaves the nodelist."""
+        """Yield one lane that resets the node first, so that it cannot be part of a quorum when it is unlisted."""
         node = self.node
-        own = Step(
+        separate_step = Step(
             id=f"separate/{node}",
             title=f"remove the cluster configuration from {node}",
             reads=_READS | {Login(node)},
@@ -140,7 +136,7 @@ class ResetNode(Procedure[Premise]):
             watch=(ended(node, separation.TASK),),
             timeout=SECONDS + _LOOK,
         )
-        steps = [own]
+        steps = [separate_step]
         if premise.removal is not None:
             (lane,) = RemoveNode((node,)).lanes(premise.removal)
             steps += lane.steps

@@ -1,4 +1,4 @@
-"""A QDevice taken out of the cluster and set up again: its votes are for one number of nodes alone."""
+"""Steps that remove a QDevice and set it up again. Its votes are valid for only one number of nodes."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from pvefleet.engine.procedure import REFUSED, Command, Step
 from pvefleet.facts.section import Section
 
 TASK = "qdevice"
-"""Name of the detached task that sets it up."""
+"""Name of the detached task that sets up the QDevice."""
 REMOVE_SECONDS = 90.0
-"""Removing it stops the daemon on every node over SSH, one after another."""
+"""Timeout of the removal, which stops the daemon over SSH on one node after another."""
 _SETUP_SECONDS = 300.0
-"""Setting it up makes keys and certificates on every node over SSH, one after another: 9 s with four nodes."""
+"""Timeout of the setup, which creates keys and certificates over SSH on one node after another: 9 s for four nodes."""
 
 _ABLE = f"""\
 set -u
@@ -31,7 +31,7 @@ command -v corosync-qdevice-net-certutil >/dev/null ||
 
 
 def able(through: str, nodes: Sequence[str], host: str) -> tuple[Command, ...]:
-    """Return the commands that refuse unless *through* could set a QDevice up: all *nodes* need the package."""
+    """Return the commands that refuse unless all *nodes* have corosync-qdevice and *through* can log in to *host*."""
 
     def look(node: str, server: str) -> Command:
         note = "check that corosync-qdevice is installed" + (f"; ssh -o BatchMode=yes {server} true" if server else "")
@@ -47,9 +47,9 @@ def drop_qdevice_step(
     within: float,
     title: str = "remove the QDevice, which was set up for a different number of nodes",
 ) -> Step:
-    """Return the step that removes the QDevice, on every node and from corosync.conf.
+    """Return the step that removes the QDevice from every node and from corosync.conf.
 
-    *members* are all nodes of the nodelist: ``pvecm`` refuses unless every one of them is online.
+    *members* must be all nodes in the nodelist: ``pvecm`` refuses unless all of them are online.
     """
     return Step(
         id="qdevice/remove",
@@ -63,7 +63,7 @@ def drop_qdevice_step(
 
 
 def restore_qdevice_step(through: str, host: str, *, within: float) -> Step:
-    """Return the step that sets the QDevice up again; it votes *within* seconds of the command's end."""
+    """Return the step that sets up the QDevice again. It must vote at most *within* seconds after the command ends."""
     return Step(
         id="qdevice/setup",
         title=f"set up the QDevice on {host} again",

@@ -1,8 +1,9 @@
-"""Separating a node from what it has of a cluster: one script on the node, as pmxcfs has the keys we log in by.
+"""The script that makes a node standalone. It is a single script because the SSH login keys are stored in pmxcfs.
 
-Without corosync.conf in its database, authkey and the others' directories a node is on its own, and can join again.
-What would act on the others goes before any service can see it. As soon as the node has quorum with itself, its HA
-manager takes the others for dead and recovers their guests, and replication overwrites their copies.
+A node is standalone and can join again once corosync.conf, the authkey and the other nodes' directories are deleted.
+Configuration that would affect the other nodes is deleted before any service can read it. Otherwise, as soon as the
+node is quorate on its own, its CRM would consider the other nodes dead and recover their guests, and replication would
+overwrite their replicas.
 """
 
 from __future__ import annotations
@@ -19,17 +20,17 @@ from pvefleet.joining.separation import GONE, TASK
 from pvefleet.prepare.local_key import KEYS_DIR
 
 SECONDS = 180.0
-"""So long it may take: stopping services took up to 22 s, and an HA agent may take its time."""
+"""Timeout of the script. Stopping the services has taken up to 22 s, and the LRM can be slow to stop."""
 _GUARD = "pvefleet-reset-guard"
 
-# Through systemd, which takes a dollar sign with a brace behind it for its own.
+# The script runs through systemd, which expands a dollar sign followed by a brace. Do not use that syntax here.
 _SEPARATE = f"""\
 set -u
 known=$1
 shift
 own=$(uname -n | cut -d . -f 1)
 [ -n "$own" ] || {{ echo "could not determine the hostname of this node"; exit {REFUSED}; }}
-# Whatever has come since the plan was made, and nobody else was seen to have, stays.
+# Protect guest configurations that appeared after planning and were not found on any other node.
 unproven() {{
   [ -d /etc/pve/nodes ] || return 0
   set -- '(' -path '*/qemu-server/*' -o -path '*/lxc/*' ')'
@@ -58,7 +59,7 @@ local_ends() {{
   ! mounted || kill "$(cat /run/pve-cluster.pid)"
   until_it unmounted
 }}
-# Without pmxcfs nobody can log in: whatever becomes of this script, it runs again.
+# SSH logins need pmxcfs, so restart it however this script ends.
 back() {{
   local_ends
   systemctl reset-failed pve-cluster corosync 2>/dev/null
@@ -73,19 +74,19 @@ drop_keys() {{
     index($NF, mark) != 1 || name == own || $(NF - (NF > 1)) in login {{ print; next }}
     mark == "root@" && !index(members, " " name " ")' "$1" >"$1.pvefleet") && mv -T "$1.pvefleet" "$1"
 }}
-# Without pmxcfs this finds nothing. It is looked at again once that runs for this script alone.
+# This finds nothing if pmxcfs is down. The check is repeated once pmxcfs runs in local mode.
 found=$(unproven)
 [ -z "$found" ] || refuse "$found"
 systemctl stop {_GUARD}.timer 2>/dev/null
 systemd-run --quiet --collect --unit={_GUARD} --on-active={SECONDS + 20:.0f} systemctl start pve-cluster || exit 1
 trap back EXIT
 trap 'exit 1' HUP INT TERM
-# A join that still waits for quorum would take this node's own for it, and go on.
+# Stop a join that is still waiting for quorum: it would continue once this node is quorate on its own.
 systemctl stop {UNIT}{joining.TASK} 2>/dev/null
 echo "stopping the cluster services"
 systemctl stop pvescheduler pve-ha-lrm pve-ha-crm
 systemctl stop pve-cluster corosync
-# One that an earlier attempt has left.
+# Stop a local-mode pmxcfs left behind by an earlier attempt.
 local_ends || fail "cannot unmount /etc/pve"
 echo "starting pmxcfs in local mode"
 pmxcfs -l && until_it mounted || fail "cannot start pmxcfs in local mode"
@@ -106,14 +107,14 @@ for file in {" ".join(GONE)}; do rm -f "/etc/pve/$file"; done
 find /etc/pve/nodes -mindepth 1 -maxdepth 1 -type d ! -name "$own" -exec rm -r '{{}}' +
 systemctl stop {black_box.UNIT}.service 2>/dev/null
 rm -rf {black_box.FOLDER}/blackbox.zip {black_box.LAST_SEEN} {black_box.PEERS} || fail "cannot remove the black box"
-# A QNetd server on this node is another cluster's.
+# Keep a QNetd server on this node: it serves another cluster.
 find /etc/corosync -mindepth 1 ! -path '/etc/corosync/uidgid.d*' ! -path '/etc/corosync/qnetd*' -delete
 find /var/lib/corosync -mindepth 1 -delete
 trap - EXIT
 echo "starting the node in standalone mode"
 back
 until_it writable || fail "/etc/pve is not writable"
-# A join has begun with an empty database, and not come as far as to fill it.
+# A join was interrupted after it had created an empty database, but before the database was filled.
 if [ ! -d "/etc/pve/nodes/$own" ]; then
   pvecm updatecerts || fail "pvecm updatecerts could not recreate the node's files in /etc/pve"
   systemctl reload-or-restart pveproxy pvedaemon
@@ -128,10 +129,10 @@ echo "the node is now standalone"
 def separate(
     node: str, storages: Sequence[str], elsewhere: Sequence[int] = (), login_keys: Sequence[str] | None = None
 ) -> Command:
-    """Return the command that starts the separation, detached. It refuses before it stops anything.
+    """Return the command that starts the script as a detached task. The script refuses before it stops any service.
 
-    *storages* are disabled, because the cluster uses them as well. *elsewhere* are the guests of other nodes whose
-    configuration may go: others were seen to have it. For *login_keys* see ``ResetNode``.
+    *storages* are disabled because the cluster also uses them. *elsewhere* lists other nodes' guests whose
+    configuration may be deleted because it was found on another node. For *login_keys*, see ``ResetNode``.
     """
     settings = (
         f"login_keys={shlex.quote(' '.join(login_keys or ()))} drop_root_keys={'' if login_keys is None else 1}\n"

@@ -1,4 +1,4 @@
-"""A node that is separated from what it has of a cluster: may it be, and is it on its own then?"""
+"""Findings and gates for ``cluster.reset``: whether a node may be reset, and whether it is standalone afterwards."""
 
 from __future__ import annotations
 
@@ -34,18 +34,18 @@ from pvefleet.guests.replication_cover import is_shared
 from pvefleet.joining.checks import login_works
 
 TASK = "reset"
-"""Name of the detached task on the node."""
+"""Name of the detached task on the node that is reset."""
 GONE = ("ha/resources.cfg", "ha/rules.cfg", "ha/groups.cfg", "replication.cfg")
-"""What would act on the other nodes' guests, or on their copies."""
+"""Files in /etc/pve that a reset deletes, because they would affect the other nodes' guests or replicas."""
 _ENABLE_STORAGE = (
     "When the cluster no longer uses a storage, enable it again on {subject}: `pvesm set {storage} --disable 0`"
 )
 
 
 def separation_findings(facts: ClusterFacts, name: str) -> Iterator[Finding]:
-    """Yield what speaks against separating the node called *name* in hosts.toml.
+    """Yield the findings for resetting the node called *name* in hosts.toml.
 
-    *facts* hold GUESTS, GUEST_CONFIGS, HA, PREFLIGHT and TASKS.
+    *facts* must include GUESTS, GUEST_CONFIGS, HA, PREFLIGHT and TASKS.
     """
     node = _node(facts, name)
     if (
@@ -82,12 +82,12 @@ def separation_findings(facts: ClusterFacts, name: str) -> Iterator[Finding]:
 
 
 def _nobody_elses(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
-    """Yield whose configuration was seen nowhere else, and stands in a directory that goes."""
+    """Yield a finding if the reset would delete guest configurations that were not found on any other node."""
     proven = proven_elsewhere(facts, node.name)
-    lost = [one for one in _others(node) if one.vmid not in proven]
+    lost = [guest for guest in _others(node) if guest.vmid not in proven]
     if lost:
-        evidence = [f"{one.vmid} ({one.type}), /etc/pve/nodes/{one.node}" for one in lost]
-        folder = "lxc" if lost[0].type == "lxc" else "qemu-server"
+        evidence = [f"{guest.vmid} ({guest.type}), /etc/pve/nodes/{guest.node}" for guest in lost]
+        directory = "lxc" if lost[0].type == "lxc" else "qemu-server"
         message = (
             f"resetting {node.name} would delete {count(len(lost), 'guest configuration')} not found on any other node"
         )
@@ -95,63 +95,63 @@ def _nobody_elses(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
             node.name,
             message,
             evidence,
-            file=f"/etc/pve/nodes/{lost[0].node}/{folder}/{lost[0].vmid}.conf",
-            folder=f"/etc/pve/nodes/{node.pve_name}/{folder}/",
+            file=f"/etc/pve/nodes/{lost[0].node}/{directory}/{lost[0].vmid}.conf",
+            folder=f"/etc/pve/nodes/{node.pve_name}/{directory}/",
         )
 
 
 def _others(node: NodeFacts) -> tuple[VmListEntry, ...]:
-    """Return the guests of other nodes that the node has configurations of."""
+    """Return the guests of other nodes for which *node* has a configuration."""
     owned = node.guests_owned.value
-    return tuple(one for one in owned.guests if one.node != node.pve_name) if owned else ()
+    return tuple(guest for guest in owned.guests if guest.node != node.pve_name) if owned else ()
 
 
 def proven_elsewhere(facts: ClusterFacts, name: str) -> frozenset[int]:
-    """Return the guests of other nodes whose configuration the cluster was seen to have, as well as this node.
+    """Return the guests of other nodes whose configuration was found both on the node *name* and in the cluster.
 
-    A number proves nothing: the node may come from another cluster.
+    A matching VMID is not sufficient, because the node may come from another cluster.
     """
     node = _node(facts, name)
-    ours, theirs = _confs(node), dict[tuple[int, str], GuestConf | None]()
+    own_confs, cluster_confs = _confs(node), dict[tuple[int, str], GuestConf | None]()
     for other in facts.responding_nodes:
         if other.name != name and quorate(other) and not in_no_cluster(other):
-            theirs |= _confs(other)
+            cluster_confs |= _confs(other)
     return frozenset(
-        one.vmid
-        for one in _others(node)
-        if (mine := ours.get((one.vmid, one.type)))
-        and (known := theirs.get((one.vmid, one.type)))
-        and same_guest(mine, known)
+        guest.vmid
+        for guest in _others(node)
+        if (own_conf := own_confs.get((guest.vmid, guest.type)))
+        and (other_conf := cluster_confs.get((guest.vmid, guest.type)))
+        and same_guest(own_conf, other_conf)
     )
 
 
 def may_go(facts: ClusterFacts, name: str, accepted: Collection[str]) -> tuple[int, ...]:
-    """Return the guests of other nodes whose configuration may go from the node. *accepted* are ``CODE:SUBJECT``."""
+    """Return other nodes' guests whose configuration the reset may delete. *accepted* entries are ``CODE:SUBJECT``."""
     if f"{LAST_CONFIGURATIONS_WOULD_GO}:{name}" in accepted:
-        return tuple(sorted({one.vmid for one in _others(_node(facts, name))}))
+        return tuple(sorted({guest.vmid for guest in _others(_node(facts, name))}))
     return tuple(sorted(proven_elsewhere(facts, name)))
 
 
 def _confs(node: NodeFacts) -> dict[tuple[int, str], GuestConf | None]:
-    """Return the configurations that a node has, by number and type; None for one that is not understood."""
+    """Return the guest configurations on *node* by VMID and type, with None for one that could not be parsed."""
     files = node.guests.files.value if node.guests else None
     return {(file.vmid, file.type): file.conf for file in files.files} if files else {}
 
 
 def _both_sides(node: NodeFacts) -> Iterator[Finding]:
-    """Yield what both this node and the cluster could run."""
-    quiet = nothing_runs(node)
-    if not quiet.met:
-        yield GUESTS_RUN_HERE.finding(node.name, quiet.why)
+    """Yield findings for guests that both this node and the cluster could run."""
+    no_guests = nothing_runs(node)
+    if not no_guests.met:
+        yield GUESTS_RUN_HERE.finding(node.name, no_guests.why)
     owned = node.guests_owned.value.guests if node.guests_owned.value else ()
-    mine = [str(guest.vmid) for guest in owned if guest.node == node.pve_name]
-    if mine:
-        message = f"{node.name} keeps guest configurations that the cluster may also have: {', '.join(mine)}"
+    own_guests = [str(guest.vmid) for guest in owned if guest.node == node.pve_name]
+    if own_guests:
+        message = f"{node.name} keeps guest configurations that the cluster may also have: {', '.join(own_guests)}"
         yield KEEPS_GUESTS.finding(node.name, message)
 
 
 def last(facts: ClusterFacts, name: str) -> bool:
-    """Is the node the only one in its own nodelist, so that nobody else can have anything of its?"""
+    """Return whether the node is alone in its nodelist, so that no other node can share its guests or storages."""
     node = _node(facts, name)
     file = node.conf_cluster_file.value or node.conf_running_file.value
     record = cluster_conf(facts)
@@ -159,20 +159,24 @@ def last(facts: ClusterFacts, name: str) -> bool:
 
 
 def shared_storages(facts: ClusterFacts, name: str) -> tuple[str, ...]:
-    """Return the storages of the node that the rest of the cluster uses as well."""
-    brought = _node(facts, name).preflight
-    known = brought.storages.value if brought and brought.storages.value else ()
-    return () if last(facts, name) else tuple(one.id for one in known if is_shared(one) and not one.disabled)
+    """Return the node's enabled storages that the rest of the cluster also uses."""
+    preflight_facts = _node(facts, name).preflight
+    storages = preflight_facts.storages.value if preflight_facts and preflight_facts.storages.value else ()
+    return (
+        ()
+        if last(facts, name)
+        else tuple(storage.id for storage in storages if is_shared(storage) and not storage.disabled)
+    )
 
 
 def is_member(facts: ClusterFacts, name: str) -> bool:
-    """Is the node a member of a cluster that others are in as well?"""
+    """Return whether the node is a member of a cluster that also has other nodes."""
     return standing(facts, name) is Standing.MEMBER and not last(facts, name) and not cut_off(facts, name)
 
 
 def cut_off(facts: ClusterFacts, name: str) -> bool:
-    """Do we stand on the node, reach no other, and is it seen to have neither quorum nor a member beside it?"""
-    if [(one.name, one.via) for one in facts.responding_nodes] != [(name, LOCALLY)]:
+    """Return whether pvefleet runs on the node, reaches no other node, and the node has neither quorum nor peers."""
+    if [(node.name, node.via) for node in facts.responding_nodes] != [(name, LOCALLY)]:
         return False
     quorum = _node(facts, name).quorum
     if quorum.value is None:
@@ -181,57 +185,57 @@ def cut_off(facts: ClusterFacts, name: str) -> bool:
 
 
 def apart(facts: ClusterFacts, *, node: str) -> Verdict:
-    """May it be separated: no member, by anybody's view, and nothing runs on it that the cluster could run, too?"""
+    """Check that no node sees *node* as a member, and that it runs no guest that the cluster could also run."""
     if is_member(facts, node):
         return unmet(f"{node} is still a member of cluster {facts.cluster}")
     return MET if last(facts, node) else nothing_runs(_node(facts, node))
 
 
 def nothing_runs(node: NodeFacts) -> Verdict:
-    """Is it known that no guest runs on the node?"""
+    """Check that no guest is running on *node*. Fail if that is unknown."""
     running = node.guest_processes.value if node.guest_processes else None
     if running is None:
         return unmet(f"could not determine which guests are running on {node.name}")
-    found = sorted(running.vms | running.containers)
-    return unmet(f"guests are running on {node.name}: {', '.join(map(str, found))}") if found else MET
+    vmids = sorted(running.vms | running.containers)
+    return unmet(f"guests are running on {node.name}: {', '.join(map(str, vmids))}") if vmids else MET
 
 
 def watchdog_released(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Can the node's HA agent be stopped? Without quorum, and with the watchdog armed, that resets the node."""
-    seen = _node(facts, node)
-    watchdog = seen.ha.watchdog.value if seen.ha else None
+    """Check that the LRM can be stopped. With an armed watchdog and no quorum, stopping it would fence the node."""
+    node_facts = _node(facts, node)
+    watchdog = node_facts.ha.watchdog.value if node_facts.ha else None
     if watchdog is None:
         return unmet(f"could not determine whether the HA watchdog of {node} is armed")
-    if not watchdog.armed or in_no_cluster(seen) or (seen.quorum.value and seen.quorum.value.quorate):
+    if not watchdog.armed or in_no_cluster(node_facts) or (node_facts.quorum.value and node_facts.quorum.value.quorate):
         return MET
-    lacks = "the node is not quorate" if seen.quorum.value else "the node's quorum status is unknown"
-    return unmet(f"the HA watchdog of {node} is armed, and {lacks}")
+    reason = "the node is not quorate" if node_facts.quorum.value else "the node's quorum status is unknown"
+    return unmet(f"the HA watchdog of {node} is armed, and {reason}")
 
 
 def on_its_own(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Is the node in no cluster, with nothing left that keeps it out of the next one, and a writable /etc/pve?"""
-    seen = _node(facts, node)
-    if not seen.responded or seen.preflight is None:
-        return unmet(f"{node} could not be read: {seen.error.message if seen.error else 'no response'}")
-    for what, file in (
-        ("a corosync.conf", seen.conf_running_file),
-        ("a corosync.conf", seen.conf_cluster_file),
-        ("/etc/corosync/authkey", seen.preflight.authkey),
+    """Check that *node* is in no cluster, has no leftovers that would block a join, and has a writable /etc/pve."""
+    node_facts = _node(facts, node)
+    if not node_facts.responded or node_facts.preflight is None:
+        return unmet(f"{node} could not be read: {node_facts.error.message if node_facts.error else 'no response'}")
+    for label, file in (
+        ("a corosync.conf", node_facts.conf_running_file),
+        ("a corosync.conf", node_facts.conf_cluster_file),
+        ("/etc/corosync/authkey", node_facts.preflight.authkey),
     ):
         if file.kind is not ProblemKind.ABSENT:
-            still = f"{node} still has {what}"
+            still = f"{node} still has {label}"
             return unmet(f"could not determine whether {still}" if file.problem else still)
-    files = seen.preflight.files.value
+    files = node_facts.preflight.files.value
     if files is None:
         return unmet(f"/etc/pve/nodes on {node} could not be read")
-    if files.nodes != (seen.pve_name,):
+    if files.nodes != (node_facts.pve_name,):
         return unmet(f"/etc/pve/nodes on {node} still has the other nodes' directories")
-    state = seen.pmxcfs.value
+    state = node_facts.pmxcfs.value
     return MET if state is not None and state.writable else unmet(f"/etc/pve on {node} is not writable")
 
 
 def ended(facts: ClusterFacts, *, node: str, storages: Collection[str]) -> Verdict:
-    """Has the task come to its end, are these storages disabled, and can we still log in?"""
+    """Check that the reset task has finished, that *storages* are disabled, and that a new SSH login succeeds."""
     task = task_on(facts, node=node, task=TASK)
     if task is not None and task.failure:
         return failed_permanently(f"{node}: {task.failure}", undone=task.exit == REFUSED)

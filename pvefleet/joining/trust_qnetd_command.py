@@ -1,4 +1,4 @@
-"""``cluster.trust --qnetd``: the nodes' root logs in to the server of a QDevice, as ``pvecm`` does in its setup."""
+"""``cluster.trust --qnetd``: let root on the nodes log in to the QNetd server, as ``pvecm qdevice setup`` requires."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 _SSH_PORT = 22
 _SECONDS = 30.0
 
-# The key is the one that ssh offers first; the server's kinds are in the order in which it is best known.
+# Prints the user key that ssh offers first, and the server's host key of the most preferred type.
 # $2 has the types of the keys that are already pinned.
 _ASK = """\
 for kind in rsa ecdsa ed25519; do
@@ -47,17 +47,17 @@ done
 
 @dataclass(frozen=True, slots=True)
 class _Told:
-    """What a node says: its root's public key, and the host key that the server shows it; None without one."""
+    """The keys that a node reports: root's public key, and the host key that the server presented to it, if any."""
 
     own: str
     shown: HostKey | None
 
 
 def trust_qnetd(fleet: Fleet, address: str, *, fingerprint: str, yes: bool) -> TrustReport:
-    """Pin the server's host key here and on the targets, and have it accept the keys of their root.
+    """Pin the server's host key locally and on the targets, and authorize the targets' root keys on the server.
 
-    We log in there as we do on the nodes, through one of them where there is no way from here. The host key is trusted
-    where it has the *fingerprint*, with *yes* without asking.
+    pvefleet logs in to the server as it does to the nodes, through one of them if there is no direct route. The host
+    key is trusted if it matches *fingerprint*; *yes* skips the prompt.
     """
     from pvefleet.fleet.ssh import known_hosts
 
@@ -68,60 +68,63 @@ def trust_qnetd(fleet: Fleet, address: str, *, fingerprint: str, yes: bool) -> T
     pinned_types = known_hosts.read(inventory.known_hosts).key_types(address)
     nodes = tuple(fleet.connect_again(entry) for entry in fleet.targets)
     try:
-        asked = fleet.fan_out(lambda node: _ask(node, address, pinned_types), nodes=nodes, seconds=_SECONDS)
-        told = {one.node: one.value for one in asked if one.value is not None}
-        lost = tuple(
-            TrustRow(one.node, TrustState.UNREACHABLE, "", "", one.error.message if one.error else "no response")
-            for one in asked
-            if one.value is None
+        outcomes = fleet.fan_out(lambda node: _ask(node, address, pinned_types), nodes=nodes, seconds=_SECONDS)
+        keys_by_node = {outcome.node: outcome.value for outcome in outcomes if outcome.value is not None}
+        unreachable = tuple(
+            TrustRow(
+                outcome.node, TrustState.UNREACHABLE, "", "", outcome.error.message if outcome.error else "no response"
+            )
+            for outcome in outcomes
+            if outcome.value is None
         )
-        shown = {one.shown for one in told.values() if one.shown}
-        if len(shown) != 1:
-            why = (
+        host_keys = {keys.shown for keys in keys_by_node.values() if keys.shown}
+        if len(host_keys) != 1:
+            reason = (
                 "the QNetd server presents different host keys to different nodes"
-                if shown
+                if host_keys
                 else "no node received an SSH host key from the QNetd server"
             )
-            state = TrustState.CHANGED if shown else TrustState.UNREACHABLE
-            return TrustReport(str(inventory.known_hosts), (TrustRow(address, state, "", "", why), *lost))
-        (key,) = shown
+            state = TrustState.CHANGED if host_keys else TrustState.UNREACHABLE
+            return TrustReport(str(inventory.known_hosts), (TrustRow(address, state, "", "", reason), *unreachable))
+        (key,) = host_keys
         server = judge(fleet, inventory, f"{address}:{_SSH_PORT}", key, fingerprint=fingerprint, yes=yes)
         if server.state not in (TrustState.KNOWN, TrustState.ADDED):
             return TrustReport(str(inventory.known_hosts), (server,))
         pin = f"{key.type} {key.base64}"
-        able = [node for node in nodes if node.name in told]
-        before = _prove(fleet, able, address, pin)
-        new = [node for node in able if before[node.name]]
-        refused = _accept(fleet, address, [told[node.name].own for node in new]) if new else ""
+        responding = [node for node in nodes if node.name in keys_by_node]
+        before = _prove(fleet, responding, address, pin)
+        new = [node for node in responding if before[node.name]]
+        refused = _accept(fleet, address, [keys_by_node[node.name].own for node in new]) if new else ""
         after = _prove(fleet, new, address, pin)
         rows = tuple(
-            _row(node.name, told[node.name].own, before[node.name], after.get(node.name, ""), refused) for node in able
+            _row(node.name, keys_by_node[node.name].own, before[node.name], after.get(node.name, ""), refused)
+            for node in responding
         )
     finally:
         for node in nodes:
             node.close()
-    return TrustReport(str(inventory.known_hosts), (server, *rows, *lost))
+    return TrustReport(str(inventory.known_hosts), (server, *rows, *unreachable))
 
 
 def _ask(node: Node, address: str, pinned_types: Sequence[str]) -> _Told:
     from pvefleet.fleet.ssh.known_hosts import HostKey
 
-    said = node.run(("/bin/sh", "-c", _ASK, "pvefleet-ask", address, " ".join(pinned_types)), timeout=_SECONDS).text
-    lines = dict(line.split(" ", 1) for line in said.splitlines() if " " in line)
-    words = lines.get("server", "").split()
-    return _Told(lines.get("own", ""), HostKey(address, words[1], words[2]) if len(words) > 2 else None)
+    output = node.run(("/bin/sh", "-c", _ASK, "pvefleet-ask", address, " ".join(pinned_types)), timeout=_SECONDS).text
+    lines = dict(line.split(" ", 1) for line in output.splitlines() if " " in line)
+    fields = lines.get("server", "").split()
+    return _Told(lines.get("own", ""), HostKey(address, fields[1], fields[2]) if len(fields) > 2 else None)
 
 
 def _accept(fleet: Fleet, address: str, keys: Sequence[str]) -> str:
-    """Have the server accept these keys; return why it does not, or an empty text."""
-    like = fleet.targets[0]
+    """Authorize *keys* on the server. Return an error message, or an empty string on success."""
+    template = fleet.targets[0]
     entry = NodeEntry(
         name=address,
         pve_name=address,
         cluster=fleet.cluster,
         endpoint=Endpoint(address, _SSH_PORT),
-        identity=like.identity,
-        gateway=like.gateway,
+        identity=template.identity,
+        gateway=template.gateway,
     )
     server = fleet.connect_again(entry)
     try:
@@ -134,14 +137,14 @@ def _accept(fleet: Fleet, address: str, keys: Sequence[str]) -> str:
 
 
 def _prove(fleet: Fleet, nodes: Sequence[Node], address: str, pin: str) -> dict[str, str]:
-    """Pin the server's key on nodes; return why the root of each cannot log in there, or an empty text."""
+    """Pin the server's host key on *nodes* and test root's login. Return each node's error, empty on success."""
 
     def work(node: Node) -> str:
         result = node.run(know_host(node.name, address, (pin,)).argv, timeout=_SECONDS)
         return "" if result.exit == 0 else result.text.strip() or f"exit status {result.exit}"
 
-    proven = fleet.fan_out(work, nodes=nodes, seconds=_SECONDS)
-    return {one.node: "no response" if one.value is None else one.value for one in proven}
+    outcomes = fleet.fan_out(work, nodes=nodes, seconds=_SECONDS)
+    return {outcome.node: "no response" if outcome.value is None else outcome.value for outcome in outcomes}
 
 
 def _row(node: str, own: str, before: str, after: str, refused: str) -> TrustRow:
