@@ -1,7 +1,7 @@
-"""``cluster.add-link``, ``remove-link``, ``change-link``: corosync's links changed live, never leaving anybody without.
+"""``cluster.add-link``, ``remove-link`` and ``change-link``: change corosync links live, without isolating a node.
 
-An address never changes in place, corosync refuses that: the link is removed and added anew, while another carries the
-traffic; where there is no other one, a further link is added first, and stays.
+corosync rejects an address change on an active link. The link is therefore removed and added again while another link
+carries the traffic. If there is no other link, an additional one is added first and is kept afterwards.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from pvefleet.ha import disarmed_ha
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Change(Procedure[writing.Premise]):
-    """What the three have in common."""
+    """Base class of the procedures that add, remove and change a link."""
 
     reads: ClassVar[frozenset[Section]] = writing.READS
     keeps_backup: ClassVar[bool] = True
@@ -46,11 +46,10 @@ class _Change(Procedure[writing.Premise]):
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} cluster.links"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what would leave somebody without a link, and whose watchdog is armed meanwhile."""
+        """Yield the findings that would leave a node without a link, and the nodes whose watchdog stays armed."""
         yield from corosync_change.leftover_findings(facts)
         record = conf_of_record(facts)
         if record is not None:
@@ -62,11 +61,11 @@ class _Change(Procedure[writing.Premise]):
             yield from corosync_change.watchdog_findings(facts, LINK_CHANGE_UNDER_WATCHDOG)
 
     def premise(self, facts: ClusterFacts) -> writing.Premise:
-        """Return the new contents."""
+        """Return the new corosync.conf contents."""
         record = conf_of_record(facts)
         if record is None:
             raise Refused("corosync.conf could not be read from any node")
-        # Versions count on from the highest that any node has, wherever it has it.
+        # Continue from the highest config_version that any node has in a file or at runtime.
         conf = with_version(record.conf, next_version(writing.versions_seen(facts)) - 1)
         try:
             return writing.premise(facts, self._edits(conf), disarms=self.disarm_ha and disarmed_ha.needed(facts))
@@ -74,20 +73,19 @@ class _Change(Procedure[writing.Premise]):
             raise Refused(f"cannot {self.summary}: {error}") from error
 
     def lanes(self, premise: writing.Premise) -> Iterator[Lane]:
-        """Yield one lane."""
         steps = writing.steps(premise, accepted=self.accepted, guarded=True)
         yield Lane(disarmed_ha.around(steps, through=premise.editor if premise.disarms else ""))
 
     def diff(self, premise: writing.Premise) -> tuple[str, ...]:
-        """Return what changes in corosync.conf, reload by reload."""
+        """Return the changes to corosync.conf, one reload after another."""
         return tuple(line for edit in premise.edits for line in edit.diff)
 
     def _of_the_token(self, conf: CorosyncConf, facts: ClusterFacts) -> Iterator[Finding]:
         try:
-            made = self._edits(conf)
+            planned = self._edits(conf)
         except (ParseError, ValueError):
-            return  # what speaks against the change says why
-        yield from token_findings(conf, read(made[-1].text), ha_managed=ha_view(facts, membership(facts)).used)
+            return  # the other findings explain why the change is impossible
+        yield from token_findings(conf, read(planned[-1].text), ha_managed=ha_view(facts, membership(facts)).used)
 
     def _speaks_against(self, conf: CorosyncConf, world: LinkWorld) -> Iterator[Finding]:
         raise NotImplementedError
@@ -97,18 +95,18 @@ class _Change(Procedure[writing.Premise]):
 
 
 def _with_usual(conf: CorosyncConf, usual: Mapping[str, str], addresses: Mapping[str, str]) -> dict[str, str]:
-    """Return *addresses*, with the usual one of every node that is in the cluster and not among them."""
+    """Return *addresses*, completed with the default from *usual* for each cluster node that has no entry."""
     names = {node.name for node in conf.nodes}
     return {name: address for name, address in usual.items() if name in names} | dict(addresses)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AddLink(_Change):
-    """Add a link.
+    """Add a corosync link.
 
     Attributes:
-        addresses: by the nodes' names in the cluster.
-        usual: those of hosts.toml, for nodes that are not named; also of nodes that are still to join.
+        addresses: the link's addresses, by Proxmox VE node name.
+        usual: the addresses from hosts.toml, used for nodes not in ``addresses``. May include nodes not yet joined.
     """
 
     name: ClassVar[str] = "cluster.add-link"
@@ -118,7 +116,6 @@ class AddLink(_Change):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"add corosync link {self.link}"
 
     def _speaks_against(self, conf: CorosyncConf, world: LinkWorld) -> Iterator[Finding]:
@@ -130,13 +127,12 @@ class AddLink(_Change):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RemoveLink(_Change):
-    """Remove a link."""
+    """Remove a corosync link."""
 
     name: ClassVar[str] = "cluster.remove-link"
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"remove corosync link {self.link}"
 
     def _speaks_against(self, conf: CorosyncConf, world: LinkWorld) -> Iterator[Finding]:
@@ -148,13 +144,14 @@ class RemoveLink(_Change):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeLink(_Change):
-    """Give a link other addresses.
+    """Change the addresses of a corosync link.
 
     Attributes:
-        addresses: the new ones, by the nodes' names in the cluster; a node that is not named keeps its own.
-        over: the number of a further link that is added first, carries the traffic meanwhile, and stays; None: those
-            that are there carry it.
-        over_addresses, over_usual: its addresses, as those of :class:`AddLink`.
+        addresses: the new addresses, by Proxmox VE node name. Other nodes keep their address.
+        over: the number of an additional link that is added first, carries the traffic during the change, and is kept.
+            None if the existing links carry the traffic.
+        over_addresses: the additional link's addresses, as for :class:`AddLink`.
+        over_usual: the additional link's default addresses, as for :class:`AddLink`.
     """
 
     name: ClassVar[str] = "cluster.change-link"
@@ -166,7 +163,6 @@ class ChangeLink(_Change):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"change the addresses of corosync link {self.link}"
 
     def _aside(self, conf: CorosyncConf) -> tuple[int, Mapping[str, str]] | None:

@@ -1,4 +1,4 @@
-"""The report of ``cluster.corosync``: configuration, copies, drift, effective timers, and what is wrong with them."""
+"""Build the ``cluster.corosync`` report: the configuration, its copies, drift, effective timers and findings."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ from pvefleet.findings.totem import (
 
 _RELOADED, _NOT_YET = 1, 0
 _MINE = ("OUT", "PMX-E", "NOD")
-"""Of the findings about a node, those that say why its configuration was not seen, or whose it is."""
+"""Code prefixes of the node findings that explain an unreadable configuration, or which node it belongs to."""
 
 T = TypeVar("T")
 _TIMERS = {
@@ -57,12 +57,12 @@ _TIMERS = {
     "token_retransmits_before_loss_const": "",
     "hold": "ms",
 }
-"""Each with its unit."""
+"""The totem timers in the report, each with its unit."""
 _LINK_TIMERS = {"ping_timeout": "ms", "ping_interval": "ms", "pong_count": ""}
 
 
 def corosync_report(facts: ClusterFacts) -> CorosyncReport:
-    """Return the report; with HA among the *facts* the time limit of HA is judged, too."""
+    """Build the report. If *facts* include HA, the timers are also checked against HA's time limit."""
     members = membership(facts)
     record = conf_of_record(facts)
     drift = drift_rows(facts)
@@ -114,46 +114,50 @@ def _note(node: NodeFacts) -> str:
         return node.error.message
     if in_no_cluster(node):
         return "not in a cluster"
-    for seen in (node.conf_running_file, node.cmap, node.conf_cluster_file):
-        if seen.problem is not None:
-            return f"{seen.source}: {seen.problem.message}"
+    for reading in (node.conf_running_file, node.cmap, node.conf_cluster_file):
+        if reading.problem is not None:
+            return f"{reading.source}: {reading.problem.message}"
     return ""
 
 
 def _timer_rows(facts: ClusterFacts, conf: CorosyncConf | None) -> Iterator[TimerRow]:
-    runs = {
-        node.name: found for node in facts.responding_nodes if node.cmap.value and (found := running(node.cmap.value))
+    running_timers = {
+        node.name: node_timers
+        for node in facts.responding_nodes
+        if node.cmap.value and (node_timers := running(node.cmap.value))
     }
-    should = _or_none(lambda: configured(conf)) if conf else None
-    known = should or slowest(runs.values())
+    expected = _or_none(lambda: configured(conf)) if conf else None
+    known = expected or slowest(running_timers.values())
     if known is None:
         return
     totem = conf.section("totem") if conf else Section("totem", ())
     for name, unit in _TIMERS.items():
-        values = {node: getattr(one, name) for node, one in runs.items()}
-        yield _timer_row(name, unit, values, getattr(should, name) if should else None, _origin(name, totem, known))
-    ours = {link.link: link for link in should.links} if should else {}
-    theirs = {node: {link.link: link for link in one.links} for node, one in runs.items()}
-    for number in sorted(ours.keys() | {link for links in theirs.values() for link in links}):
+        values = {node: getattr(node_timers, name) for node, node_timers in running_timers.items()}
+        yield _timer_row(name, unit, values, getattr(expected, name) if expected else None, _origin(name, totem, known))
+    expected_links = {link.link: link for link in expected.links} if expected else {}
+    running_links = {
+        node: {link.link: link for link in node_timers.links} for node, node_timers in running_timers.items()
+    }
+    for number in sorted(expected_links.keys() | {link for links in running_links.values() for link in links}):
         interface = interface_of(totem, number)
         for name, unit in _LINK_TIMERS.items():
-            values = {node: getattr(links[number], name) for node, links in theirs.items() if number in links}
+            values = {node: getattr(links[number], name) for node, links in running_links.items() if number in links}
             key = f"interface.{number}.knet_{name}"
-            value = getattr(ours[number], name) if number in ours else None
+            value = getattr(expected_links[number], name) if number in expected_links else None
             yield _timer_row(key, unit, values, value, _link_origin(f"knet_{name}", interface, number))
 
 
 def _timer_row(
     key: str, unit: str, values: Mapping[str, int], should: int | None, origin: tuple[Origin, str]
 ) -> TimerRow:
-    """Return the row of one timer, by what each node runs with and what the configuration comes to."""
+    """Return the row of one timer from each node's running value and the value that the configuration gives."""
     differ = len(set(values.values())) > 1
     differing = tuple(NodeValue(node, value) for node, value in values.items()) if differ else ()
     return TimerRow(key, max(values.values(), default=None), should, unit, *origin, differing)
 
 
 def _origin(name: str, totem: Section, known: TotemTimers) -> tuple[Origin, str]:
-    """Return where a timer comes from, and by which setting or sum."""
+    """Return the origin of a timer's value, and the setting or formula that produces it."""
     written = totem.get(name)
     if name == "token":
         coefficient = totem.get("token_coefficient") or str(DEFAULTS["token_coefficient"])
@@ -161,12 +165,12 @@ def _origin(name: str, totem: Section, known: TotemTimers) -> tuple[Origin, str]
             return Origin.COMPUTED, f"{written or DEFAULTS['token']} + {known.counted - 2} x {coefficient}"
     if written and written != "0":
         return Origin.SET, f"totem.{name}"
-    sums = {
+    formulas = {
         "consensus": "1.2 x token",
         "token_retransmit": f"token / {known.token_retransmits_before_loss_const}.2",
         "hold": f"0.8 x {known.token_retransmit} - 10",
     }
-    return (Origin.COMPUTED, sums[name]) if name in sums else (Origin.DEFAULT, "")
+    return (Origin.COMPUTED, formulas[name]) if name in formulas else (Origin.DEFAULT, "")
 
 
 def _link_origin(name: str, interface: Section, number: int) -> tuple[Origin, str]:
@@ -174,8 +178,8 @@ def _link_origin(name: str, interface: Section, number: int) -> tuple[Origin, st
         return Origin.SET, f"totem.interface.{number}.{name}"
     pongs = interface.get("knet_pong_count") or ""
     count = int(pongs) if pongs.isdecimal() and int(pongs) else DEFAULTS["knet_pong_count"]
-    sums = {"knet_ping_timeout": f"token / {count}", "knet_ping_interval": f"token / {2 * count}"}
-    return (Origin.COMPUTED, sums[name]) if name in sums else (Origin.DEFAULT, "")
+    formulas = {"knet_ping_timeout": f"token / {count}", "knet_ping_interval": f"token / {2 * count}"}
+    return (Origin.COMPUTED, formulas[name]) if name in formulas else (Origin.DEFAULT, "")
 
 
 def _findings(
@@ -184,7 +188,7 @@ def _findings(
     yield from quorum_findings(facts, members)
     yield from unread_nodes(facts, members)
     yield from corosync_findings(facts)
-    yield from (one for one in node_findings(facts) if one.code.startswith(_MINE))
+    yield from (finding for finding in node_findings(facts) if finding.code.startswith(_MINE))
     yield from config_findings(facts, members)
     yield from _contents(facts)
     yield from _refused(facts)
@@ -196,10 +200,10 @@ def _findings(
 def _contents(facts: ClusterFacts) -> Iterator[Finding]:
     digests: dict[int, dict[str, list[str]]] = {}
     for node in facts.responding_nodes:
-        for seen in (node.conf_cluster_file, node.conf_running_file):
-            if seen.value is not None:
-                where = digests.setdefault(seen.value.conf.config_version, {})
-                where.setdefault(seen.value.digest, []).append(f"{node.name}:{seen.source}")
+        for reading in (node.conf_cluster_file, node.conf_running_file):
+            if reading.value is not None:
+                files_by_digest = digests.setdefault(reading.value.conf.config_version, {})
+                files_by_digest.setdefault(reading.value.digest, []).append(f"{node.name}:{reading.source}")
     for version, contents in digests.items():
         if len(contents) > 1:
             evidence = [f"{digest[:12]}…: {', '.join(files)}" for digest, files in contents.items()]
@@ -208,24 +212,24 @@ def _contents(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _refused(facts: ClusterFacts) -> Iterator[Finding]:
-    said: dict[tuple[str, ...], list[str]] = {}
+    nodes_by_evidence: dict[tuple[str, ...], list[str]] = {}
     for node in facts.responding_nodes:
         if _reload(node) is Reload.REFUSED and node.cmap.value is not None:
             reason = node.cmap.value.get("config.reload_error_message")
             status = f"config.reload_status is {node.cmap.value.get('config.reload_status')}"
-            said.setdefault((status, reason) if reason else (status,), []).append(node.name)
-    for evidence, names in said.items():
+            nodes_by_evidence.setdefault((status, reason) if reason else (status,), []).append(node.name)
+    for evidence, names in nodes_by_evidence.items():
         yield _of_nodes(facts, RELOAD_REFUSED, names, "corosync on {} rejected the last configuration reload", evidence)
 
 
 def _drift(facts: ClusterFacts, drift: tuple[DriftRow, ...]) -> Iterator[Finding]:
-    """Yield differences that no difference of versions explains: those are findings of the files."""
+    """Yield drift that a version mismatch does not explain. Version mismatches have their own findings."""
     behind = {
         node.name
         for node in facts.responding_nodes
         if node.conf_running_file.value and node.conf_running_file.value.conf.config_version != running_version(node)
     }
-    for waits, kind, what in (
+    for waits, kind, template in (
         (Waits.RELOAD, RUNS_WITH_OTHER_VALUES, "corosync on {} is running with values that differ from corosync.conf"),
         (Waits.RESTART, VALUES_WAIT_FOR_RESTART, "corosync on {} must be restarted to apply changed settings"),
         (Waits.REFUSED, ADDRESS_CHANGED_IN_PLACE, "corosync on {} cannot apply a changed address to an active link"),
@@ -236,12 +240,12 @@ def _drift(facts: ClusterFacts, drift: tuple[DriftRow, ...]) -> Iterator[Finding
                 line = f"{row.key}: {_said(row.local)} in corosync.conf, {_said(row.running)} at runtime"
                 for name in row.nodes:
                     by_node.setdefault(name, []).append(line)
-        alike: dict[tuple[str, ...], list[str]] = {}
+        nodes_by_evidence: dict[tuple[str, ...], list[str]] = {}
         for name, lines in by_node.items():
             if waits is not Waits.RELOAD or name not in behind:
-                alike.setdefault(tuple(lines), []).append(name)
-        for evidence, names in alike.items():
-            yield _of_nodes(facts, kind, names, what, evidence)
+                nodes_by_evidence.setdefault(tuple(lines), []).append(name)
+        for evidence, names in nodes_by_evidence.items():
+            yield _of_nodes(facts, kind, names, template, evidence)
     late = sorted({name for row in drift if row.waits is Waits.NEXT_RELOAD for name in row.nodes})
     if late:
         message = "the corosync link timers on {} are outdated until the next configuration reload"
@@ -251,7 +255,7 @@ def _drift(facts: ClusterFacts, drift: tuple[DriftRow, ...]) -> Iterator[Finding
 def _of_nodes(
     facts: ClusterFacts, kind: Kind, names: Sequence[str], message: str, evidence: tuple[str, ...]
 ) -> Finding:
-    """Return one finding for what is the same on several nodes: its subject is the node, or the cluster of many."""
+    """Return one finding for all of *names*. Its subject is the node if there is only one, otherwise the cluster."""
     subject = names[0] if len(names) == 1 else facts.cluster or "cluster"
     return kind.finding(subject, message.format(", ".join(names)), evidence, node=names[0])
 
@@ -268,7 +272,7 @@ def _timers(facts: ClusterFacts, members: Membership, conf: CorosyncConf) -> Ite
 
 
 def _or_none(read: Callable[[], T | None]) -> T | None:
-    """Return what *read* returns, or None where a timer is not a number: that is a finding of its own."""
+    """Return the result of *read*, or None if a timer is not a number. That error has its own finding."""
     try:
         return read()
     except ParseError:

@@ -1,4 +1,4 @@
-"""What stands in the way of a change of corosync.conf, whatever it is about."""
+"""Findings and gates that all changes of corosync.conf share."""
 
 from __future__ import annotations
 
@@ -18,31 +18,31 @@ from pvefleet.findings.kind import Kind
 from pvefleet.findings.totem import RELOAD_ACROSS_VERSIONS
 
 _LINKS_MENDED = (3, 1, 10)
-"""From this version on link timers follow a new token at once."""
+"""The first corosync version that adjusts the link timers to a new token timeout in the same reload."""
 
 
 def fallbacks(facts: ClusterFacts) -> dict[str, FallbackFacts | None]:
-    """Return what stands on each node; None where it was not seen."""
+    """Return the state of the rollback timer on each node; None if it could not be read."""
     return {node.name: node.fallback.value if node.fallback else None for node in facts.nodes}
 
 
 def leftover_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield one finding for each node that still has the fallback of another change."""
-    for name, found in fallbacks(facts).items():
-        if found is not None and (found.armed or found.acts):
-            when = f"its timer fires in {found.left:.0f} s" if found.left is not None else "the rollback is running"
-            message = f"{name} has a pending automatic rollback of corosync.conf version {found.version}: {when}"
+    """Yield a finding for each node on which the rollback of another change is still armed or running."""
+    for name, state in fallbacks(facts).items():
+        if state is not None and (state.armed or state.acts):
+            when = f"its timer fires in {state.left:.0f} s" if state.left is not None else "the rollback is running"
+            message = f"{name} has a pending automatic rollback of corosync.conf version {state.version}: {when}"
             yield OTHER_FALLBACK_SET.finding(name, message)
 
 
 def versions(facts: ClusterFacts) -> dict[str, str]:
-    """Return each node's version of corosync, where it was read. *facts* hold HEALTH."""
-    seen = {node.name: node.health.corosync_version.value for node in facts.responding_nodes if node.health}
-    return {name: version for name, version in seen.items() if version}
+    """Return the corosync version of each node on which it could be read. *facts* must include HEALTH."""
+    by_node = {node.name: node.health.corosync_version.value for node in facts.responding_nodes if node.health}
+    return {name: version for name, version in by_node.items() if version}
 
 
 def links_late(by_node: Mapping[str, str]) -> bool:
-    """Do link timers follow a new token one reload late on one of the nodes, by their versions of corosync?"""
+    """Return whether any node's corosync version adjusts the link timers one reload late. True if none is known."""
     return not by_node or any(_number(version) < _LINKS_MENDED for version in by_node.values())
 
 
@@ -51,7 +51,7 @@ def _number(version: str) -> tuple[int, ...]:
 
 
 def version_findings(cluster: str, by_node: Mapping[str, str]) -> Iterator[Finding]:
-    """Yield a finding where nodes run different versions of corosync: a reload of all of them is not supported then."""
+    """Yield a finding if the nodes run different corosync versions, which makes a cluster-wide reload unsupported."""
     if len(set(by_node.values())) > 1:
         evidence = [f"{name} {version}" for name, version in by_node.items()]
         message = "the nodes run different versions of corosync"
@@ -59,79 +59,79 @@ def version_findings(cluster: str, by_node: Mapping[str, str]) -> Iterator[Findi
 
 
 def watchdog_findings(facts: ClusterFacts, kind: Kind) -> Iterator[Finding]:
-    """Yield one finding for each node whose watchdog is armed, or was not seen, unless HA is disarmed everywhere."""
+    """Yield a finding for each node whose watchdog is armed or unknown, unless HA is disarmed on all nodes."""
     if not cluster_health.disarmed(facts).met:
         for name in cluster_health.armed_nodes(facts):
             yield kind.finding(name, cluster_health.watchdog_said(facts, name))
 
 
 def staged_or_written(facts: ClusterFacts, *, later: Sequence[str]) -> Verdict:
-    """Has every node the first of these contents staged, by their SHA-256? Or has one of them been written already?"""
+    """Check that every node has staged the first SHA-256 digest in *later*, or that one of them is already written."""
     if written(facts, digests=later).met:
         return MET
-    for name, found in fallbacks(facts).items():
-        if found is None:
+    for name, state in fallbacks(facts).items():
+        if state is None:
             return unmet(f"could not determine whether the new corosync.conf is staged on {name}")
-        if found.new != later[0]:
+        if state.new != later[0]:
             return unmet(f"the new corosync.conf is not staged on {name}")
     return MET
 
 
 def accepted(facts: ClusterFacts) -> Verdict:
-    """Does corosync on every node take the staged content?"""
-    for name, found in fallbacks(facts).items():
-        if found is None or not found.test:
+    """Check that corosync on every node has validated the staged configuration."""
+    for name, state in fallbacks(facts).items():
+        if state is None or not state.test:
             return unmet(f"the new corosync.conf has not been validated on {name}")
-        if found.test != "ok":
-            return unmet(f"corosync on {name} would reject the new configuration: {found.test}")
+        if state.test != "ok":
+            return unmet(f"corosync on {name} would reject the new configuration: {state.test}")
     return MET
 
 
 def armed_or_written(facts: ClusterFacts, *, version: int, seconds: float, later: Sequence[str]) -> Verdict:
-    """Is the fallback set as :func:`armed` asks? Or has the change been written, as for :func:`staged_or_written`?"""
+    """Check that :func:`armed` passes, or that one of the SHA-256 digests in *later* is already written."""
     return MET if written(facts, digests=later).met else armed(facts, version=version, seconds=seconds)
 
 
 def armed(facts: ClusterFacts, *, version: int, seconds: float) -> Verdict:
-    """Is the fallback of this version set on every node, with so many seconds left?"""
-    for name, found in fallbacks(facts).items():
-        if found is None:
+    """Check that the rollback timer for *version* is armed on every node, with at least *seconds* remaining."""
+    for name, state in fallbacks(facts).items():
+        if state is None:
             return unmet(f"could not determine whether the corosync.conf rollback timer is armed on {name}")
-        if found.version != version or not found.armed:
+        if state.version != version or not state.armed:
             return unmet(f"the corosync.conf rollback timer is not armed on {name}")
-        if found.left is None or found.left < seconds:
+        if state.left is None or state.left < seconds:
             return unmet(
-                f"the corosync.conf rollback timer on {name} would fire in {found.left or 0:.0f} s, "
+                f"the corosync.conf rollback timer on {name} would fire in {state.left or 0:.0f} s, "
                 "before the change can be verified"
             )
     return MET
 
 
 def idle(facts: ClusterFacts) -> Verdict:
-    """Is no fallback at work right now?"""
-    for name, found in fallbacks(facts).items():
-        if found is None:
+    """Check that no rollback is running on any node."""
+    for name, state in fallbacks(facts).items():
+        if state is None:
             return unmet(f"could not determine whether a corosync.conf rollback is running on {name}")
-        if found.acts:
+        if state.acts:
             return unmet(f"an automatic rollback of corosync.conf is running on {name}")
     return MET
 
 
 def gone(facts: ClusterFacts) -> Verdict:
-    """Is nothing of a fallback left on any node, by each node's own word?"""
-    for name, found in fallbacks(facts).items():
-        if found is None:
+    """Check that every node confirms that the rollback timer and its files are removed."""
+    for name, state in fallbacks(facts).items():
+        if state is None:
             return unmet(f"could not confirm that the corosync.conf rollback timer was removed from {name}")
-        if not found.gone:
-            what = ", ".join(found.files) or f"timer {found.timer}, service {found.service}"
-            return unmet(f"the corosync.conf rollback timer is still installed on {name}: {what}")
+        if not state.gone:
+            leftovers = ", ".join(state.files) or f"timer {state.timer}, service {state.service}"
+            return unmet(f"the corosync.conf rollback timer is still installed on {name}: {leftovers}")
     return MET
 
 
 def written(facts: ClusterFacts, *, digests: Collection[str], put_back: str = "") -> Verdict:
-    """Does /etc/pve/corosync.conf hold one of these contents, by every node that was read?
+    """Check that /etc/pve/corosync.conf has one of the SHA-256 *digests* on every responding node.
 
-    *put_back* is the SHA-256 of what the fallback writes; empty where it makes no difference.
+    *put_back* is the digest of the file that the automatic rollback writes, or empty to treat it like any other.
     """
     for node in facts.responding_nodes:
         record = node.conf_cluster_file.value
@@ -152,10 +152,10 @@ def written(facts: ClusterFacts, *, digests: Collection[str], put_back: str = ""
 
 
 def runs_version(facts: ClusterFacts, *, version: int) -> Verdict:
-    """Does every node run this version, in one configuration, and does it count every member as running it?"""
-    one = cluster_health.one_config(facts)
-    if not one.met:
-        return one
+    """Check that all nodes have the same configuration, run *version*, and see every member running *version*."""
+    consistent = cluster_health.one_config(facts)
+    if not consistent.met:
+        return consistent
     for node in facts.nodes:
         cmap = node.cmap.value
         if cmap is None or cmap.int("totem.config_version") != version:
@@ -169,7 +169,7 @@ def runs_version(facts: ClusterFacts, *, version: int) -> Verdict:
 
 
 def links_up(facts: ClusterFacts, *, links: Collection[int]) -> Verdict:
-    """Are these links connected between all nodes, by both ends' views?"""
+    """Check that *links* are connected between all nodes, as seen from both ends."""
     rows = [row for row in link_rows(facts, membership(facts)) if row.link in links]
     if not rows or {row.link for row in rows} != set(links):
         wanted = ", ".join(f"link {link}" for link in sorted(links))
@@ -178,19 +178,19 @@ def links_up(facts: ClusterFacts, *, links: Collection[int]) -> Verdict:
 
 
 def everyone_writes(facts: ClusterFacts) -> Verdict:
-    """Does pmxcfs take writes on every node?"""
+    """Check that pmxcfs is writable on every node."""
     verdicts = (cluster_health.pmxcfs_writable(facts, node=node.name) for node in facts.nodes)
     return next((verdict for verdict in verdicts if not verdict.met), MET)
 
 
 def everyone_has_room(facts: ClusterFacts) -> Verdict:
-    """Has every node room left? One whose disk is full would stay behind with the old file."""
+    """Check that every node has free disk space. A node with a full disk would keep the old corosync.conf."""
     verdicts = (cluster_health.room_to_start(facts, node=node.name) for node in facts.nodes)
     return next((verdict for verdict in verdicts if not verdict.met), MET)
 
 
 def watchdogs_let(facts: ClusterFacts, *, code: str, accepted: Sequence[str], node: str = "") -> Verdict:
-    """Is every armed watchdog, or one node's, accepted by the *code* of its finding, or HA disarmed everywhere?"""
+    """Check that HA is disarmed everywhere, or that *code* is accepted for each armed node (only *node*, if given)."""
     if cluster_health.disarmed(facts).met:
         return MET
     for name in cluster_health.armed_nodes(facts):

@@ -1,4 +1,4 @@
-"""Where files and running corosync differ, key by key, and what each difference waits for."""
+"""Compare the corosync.conf files with the running corosync key by key, and determine what resolves each difference."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _FLAGS = {
     "quorum.auto_tie_breaker": "AutoTieBreaker",
     "quorum.allow_downscale": "AllowDownscale",
 }
-"""A reload puts the new value into corosync's map and does nothing: what votequorum does is in its flags alone."""
+"""Startup options and their votequorum flags. A reload changes only cmap, so only the flags show what is in effect."""
 _AT_START = frozenset(
     {
         *(f"totem.{key.name}" for key in KEYS.values() if key.applies is Applies.RESTART),
@@ -37,24 +37,24 @@ _AT_START = frozenset(
         "quorum.auto_tie_breaker_node",
     }
 )
-"""Keys that corosync reads when it starts, and not again."""
+"""Keys that corosync reads only at startup."""
 _AT_START_OF_LINK = frozenset({"knet_transport", "mcastaddr", "mcastport"})
 _INTERFACE = re.compile(r"totem\.interface\.([0-9])\.(\w+)")
 _NODE = re.compile(r"nodelist\.node\.([0-9]+)\.(\w+)")
 _ADDRESS = re.compile(r"\.ring[0-7]_addr$")
 _LEFT_OUT = re.compile(r"totem\.config_version|totem\.interface\.[0-9]+\.bindnetaddr")
-"""The version is judged apart, and each node puts an address of its own in the place of ``bindnetaddr``."""
+"""Ignored keys. The version is checked separately, and each node replaces ``bindnetaddr`` with its own address."""
 
 
 def flat(conf: CorosyncConf) -> dict[str, str]:
-    """Return every setting by its path: ``totem.token``, ``totem.interface.1.knet_pong_count``, ``node.pve01.name``."""
-    found: dict[str, str] = {}
+    """Return all settings by path, such as ``totem.interface.1.knet_pong_count`` or ``node.pve01.name``."""
+    settings: dict[str, str] = {}
     for name in ("totem", "quorum", "logging"):
-        _flatten(conf.find(name) or Section(name, ()), name, found)
+        _flatten(conf.find(name) or Section(name, ()), name, settings)
     for node in conf.section("nodelist").sections("node"):
         name = node.get("name") or node.get("nodeid") or "?"
-        found.update({f"node.{name}.{key}": value for key, value in node.settings()})
-    return found
+        settings.update({f"node.{name}.{key}": value for key, value in node.settings()})
+    return settings
 
 
 def _flatten(section: Section, path: str, found: dict[str, str]) -> None:
@@ -68,24 +68,24 @@ def _flatten(section: Section, path: str, found: dict[str, str]) -> None:
 
 
 def flat_running(cmap: CmapDump) -> dict[str, str]:
-    """Return what corosync holds of its configuration, by the same paths; what it added by itself is left out."""
-    found: dict[str, str] = {}
+    """Return the running configuration with the same paths as :func:`flat`, without corosync's runtime keys."""
+    settings: dict[str, str] = {}
     for entry in cmap.entries:
         value = entry.value.rstrip()
         match = _NODE.fullmatch(entry.key)
         if match is not None:
             position = f"nodelist.node.{match[1]}"
             name = cmap.get(f"{position}.name") or cmap.get(f"{position}.nodeid") or match[1]
-            found[f"node.{name.rstrip()}.{match[2]}"] = value
+            settings[f"node.{name.rstrip()}.{match[2]}"] = value
         elif entry.key.startswith(("totem.", "quorum.", "logging.")):
-            found[entry.key] = value
-    return found
+            settings[entry.key] = value
+    return settings
 
 
 def drift_rows(facts: ClusterFacts) -> tuple[DriftRow, ...]:
-    """Return every setting that is not the same in the newest configuration, a node's file and its running corosync.
+    """Return each setting that differs between the newest configuration, a node's file and its running corosync.
 
-    Nodes that differ in the same way share a row. A node that was not read has none.
+    Nodes with the same difference share a row. A node that could not be read has no rows.
     """
     record = conf_of_record(facts)
     if record is None:
@@ -93,8 +93,8 @@ def drift_rows(facts: ClusterFacts) -> tuple[DriftRow, ...]:
     wanted = flat(record.conf)
     rows: dict[tuple[str, Waits, str | None, str | None, str | None], list[str]] = {}
     for node in facts.responding_nodes:
-        for key, waits, local, now in _of_node(node, wanted):
-            rows.setdefault((key, waits, wanted.get(key), local, now), []).append(node.name)
+        for key, waits, local, runtime in _of_node(node, wanted):
+            rows.setdefault((key, waits, wanted.get(key), local, runtime), []).append(node.name)
     return tuple(DriftRow(key, waits, tuple(nodes), *values) for (key, waits, *values), nodes in rows.items())
 
 
@@ -103,22 +103,22 @@ def _of_node(node: NodeFacts, wanted: Mapping[str, str]) -> Iterator[tuple[str, 
     if file is None:
         return
     local = flat(file.conf)
-    now = flat_running(cmap) if cmap else {}
+    runtime = flat_running(cmap) if cmap else {}
     by_flags = _by_flags(file.conf, node.quorum.value) if node.quorum.value else {}
-    for key in dict.fromkeys((*wanted, *local, *filter(_configurable, now))):
+    for key in dict.fromkeys((*wanted, *local, *filter(_configurable, runtime))):
         if _LEFT_OUT.fullmatch(key):
             continue
-        held, works = local.get(key), by_flags.get(key, now.get(key))
-        if not _same(held, wanted.get(key)):
-            yield key, Waits.COPY, held, works
-        elif now and not _same(held, works):
-            yield key, _waits(key, moved=held is not None and works is not None), held, works
+        in_file, in_effect = local.get(key), by_flags.get(key, runtime.get(key))
+        if not _same(in_file, wanted.get(key)):
+            yield key, Waits.COPY, in_file, in_effect
+        elif runtime and not _same(in_file, in_effect):
+            yield key, _waits(key, moved=in_file is not None and in_effect is not None), in_file, in_effect
     if cmap:
-        yield from _late(file.conf, cmap, now, local)
+        yield from _late(file.conf, cmap, runtime, local)
 
 
 def _configurable(key: str) -> bool:
-    """Can this key of the running corosync come from a file only? Others it works out and adds by itself."""
+    """Return whether a cmap key can only come from corosync.conf. corosync computes and adds other keys itself."""
     match = _INTERFACE.fullmatch(key)
     if match is not None:
         return match[2] in INTERFACE_KEYS
@@ -141,35 +141,35 @@ def _waits(key: str, *, moved: bool) -> Waits:
 
 
 def _by_flags(conf: CorosyncConf, status: QuorumStatus) -> dict[str, str | None]:
-    """Return what votequorum's flags say of its startup options, in the file's own words where both agree."""
+    """Return the startup options in effect according to votequorum's flags, spelled as in the file if both agree."""
     quorum = conf.find("quorum")
-    found: dict[str, str | None] = {}
+    values: dict[str, str | None] = {}
     for key, flag in _FLAGS.items():
         written = quorum.get(key.removeprefix("quorum.")) if quorum else None
-        # Two nodes, and a tie breaker, bring wait_for_all along where it is not written.
+        # two_node and a tie breaker imply wait_for_all unless it is set explicitly.
         if written is None and key == "quorum.wait_for_all":
             continue
         on = flag in status.flags
-        found[key] = written if (written == "1") == on else str(int(on))
-    return found
+        values[key] = written if (written == "1") == on else str(int(on))
+    return values
 
 
 def _late(
     conf: CorosyncConf, cmap: CmapDump, now: Mapping[str, str], local: Mapping[str, str]
 ) -> Iterator[tuple[str, Waits, str | None, str | None]]:
-    """Yield link timers that corosync still has from before its last reload."""
-    works = running(cmap)
+    """Yield the link timers that still have their values from before the last reload."""
+    actual = running(cmap)
     try:
-        should = configured(conf, works.nodes if works else None)
+        expected = configured(conf, actual.nodes if actual else None)
     except ParseError:
         return
-    if works is None or works.token != should.token:
+    if actual is None or actual.token != expected.token:
         return
-    by_link = {link.link: link for link in works.links}
-    for link in should.links:
-        has = by_link.get(link.link, link)
+    by_link = {link.link: link for link in actual.links}
+    for link in expected.links:
+        actual_link = by_link.get(link.link, link)
         for key in ("ping_timeout", "ping_interval"):
-            value, runs = getattr(link, key), getattr(has, key)
+            value, actual_value = getattr(link, key), getattr(actual_link, key)
             path = f"totem.interface.{link.link}.knet_{key}"
-            if value != runs and _same(local.get(path), now.get(path)):
-                yield path, Waits.NEXT_RELOAD, str(value), str(runs)
+            if value != actual_value and _same(local.get(path), now.get(path)):
+                yield path, Waits.NEXT_RELOAD, str(value), str(actual_value)

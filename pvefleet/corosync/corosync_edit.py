@@ -1,6 +1,6 @@
-"""Changes of corosync.conf as whole new texts: versions, reverts, differences, and what no change may touch.
+"""Edits of corosync.conf as complete new files: versions, rollback files, diffs, and checks for forbidden changes.
 
-A changed configuration keeps everything else of the file, comments included, byte for byte.
+An edit preserves the rest of the file byte for byte, including comments.
 """
 
 from __future__ import annotations
@@ -23,30 +23,30 @@ from pvefleet.findings.totem import (
 
 
 def settled(conf: CorosyncConf) -> CorosyncConf:
-    """Return *conf* as its own text reads, with line numbers; ParseError where that would not be understood."""
+    """Serialize and reparse *conf* to update its line numbers. Raise ParseError if the text cannot be parsed."""
     return read(serialise(conf))
 
 
 def with_version(conf: CorosyncConf, version: int) -> CorosyncConf:
-    """Return *conf* with another config_version, and nothing else changed."""
+    """Return *conf* with config_version set to *version* and nothing else changed."""
     return conf.with_section(conf.section("totem").with_setting("config_version", str(version)))
 
 
 def next_version(seen: Iterable[int]) -> int:
-    """Return the version a new configuration takes: one above all that were *seen*, in files and running.
+    """Return the version for a new configuration: one above all versions *seen* in files and at runtime.
 
-    pmxcfs refuses a lower one than a node has, and writes an equal one without noticing that it is another.
+    pmxcfs rejects a version lower than a node's, and writes an equal version without noticing the different content.
     """
     return max(seen) + 1
 
 
 def revert_of(old: CorosyncConf, new: CorosyncConf) -> str:
-    """Return the text that undoes a change: the old content with a new version, as pmxcfs takes no lower one."""
+    """Return the file that undoes a change: the old content with a higher version, as pmxcfs rejects a lower one."""
     return serialise(with_version(old, new.config_version + 1))
 
 
 def edit(what: str, old: CorosyncConf, new: CorosyncConf) -> ConfEdit:
-    """Return the edit that takes the cluster from *old* to *new*; ValueError where the version does not grow."""
+    """Return the edit that changes *old* into *new*. Raise ValueError unless the version increases."""
     if new.config_version <= old.config_version:
         raise ValueError(f"config_version {new.config_version} is not higher than {old.config_version}")
     text = serialise(new)
@@ -55,55 +55,55 @@ def edit(what: str, old: CorosyncConf, new: CorosyncConf) -> ConfEdit:
 
 
 def edits(old: CorosyncConf, steps: Iterable[tuple[str, CorosyncConf]]) -> tuple[ConfEdit, ...]:
-    """Return a series of edits, each from the configuration before it; *steps* are what each does, and its result.
+    """Return a series of edits, each based on the previous one. *steps* are pairs of a description and a result.
 
-    Two versions lie between an edit and the next: the revert of the first takes the one between them. So no version
-    ever stands for two contents, also where a revert has fired.
+    Consecutive edits are two versions apart, and the rollback of the earlier edit uses the version in between. A
+    version therefore never identifies two different contents, even after a rollback.
     """
-    made: list[ConfEdit] = []
+    series: list[ConfEdit] = []
     version = old.config_version + 1
-    for what, conf in steps:
+    for description, conf in steps:
         new = settled(with_version(conf, version))
-        made.append(edit(what, old, new))
+        series.append(edit(description, old, new))
         old, version = new, version + 2
-    return tuple(made)
+    return tuple(series)
 
 
 def exchanged(section: Section, old: Section, new: Section) -> Section:
-    """Return *section* with *new* in the place of its item *old*."""
+    """Return *section* with its item *old* replaced by *new*."""
     return replace(section, items=tuple(new if item is old else item for item in section.items))
 
 
 def without_setting(section: Section, key: str) -> Section:
-    """Return *section* without a setting, however often it is written."""
+    """Return *section* without any occurrence of the setting *key*."""
     return replace(
         section, items=tuple(item for item in section.items if not (isinstance(item, Setting) and item.key == key))
     )
 
 
 def interface_of(totem: Section, link: int) -> Section:
-    """Return the ``interface`` section of a link; a new one where ``totem`` has none."""
+    """Return the ``interface`` section of *link*, or a new section if ``totem`` has none for it."""
     new = Section("interface", ()).with_setting("linknumber", str(link))
-    return next((one for one in totem.sections("interface") if interface_number(one) == link), new)
+    return next((interface for interface in totem.sections("interface") if interface_number(interface) == link), new)
 
 
 def with_interface(conf: CorosyncConf, interface: Section) -> CorosyncConf:
-    """Return *conf* with this ``interface`` section in the place of its link's own, or behind the others."""
+    """Return *conf* with *interface* replacing the section of the same link, or else added after the other ones."""
     totem = conf.section("totem")
     sections = totem.sections("interface")
     known = interface_of(totem, interface_number(interface))
     if known in sections:
         return conf.with_section(exchanged(totem, known, interface))
-    last = max((at for at, item in enumerate(totem.items) if item in sections), default=len(totem.items) - 1)
+    last = max((index for index, item in enumerate(totem.items) if item in sections), default=len(totem.items) - 1)
     items = (*totem.items[: last + 1], interface, *totem.items[last + 1 :])
     return conf.with_section(replace(totem, items=items))
 
 
 def edit_findings(old: CorosyncConf, new: CorosyncConf, subject: str) -> Iterator[Finding]:
-    """Yield what makes *new* a change that must not be written, whatever it was meant to be.
+    """Yield the reasons why *new* must never be written, regardless of the purpose of the change.
 
-    Nodes, ids and votes stay, ``quorum`` stays, an address never changes in place, all nodes have the same links, and
-    both parsers read the text as it is meant.
+    Nodes, node IDs, votes and the ``quorum`` section must not change, no address may change on an active link, all
+    nodes must have the same links, and both corosync and Proxmox VE must parse the text as intended.
     """
     if new.config_version <= old.config_version:
         message = f"the new config_version {new.config_version} is not higher than the current {old.config_version}"
@@ -124,13 +124,15 @@ def edit_findings(old: CorosyncConf, new: CorosyncConf, subject: str) -> Iterato
         if dict(before[nodeid].addresses).get(number, address) != address
     ]
     if moved:
-        evidence = [f"{name}: link {number}, {address} instead of {was}" for name, number, address, was in moved]
+        evidence = [
+            f"{name}: link {number}, {address} instead of {previous}" for name, number, address, previous in moved
+        ]
         name, number, address, _ = moved[0]
         message = "the edit would change the address of an active corosync link"
         yield ADDRESS_WOULD_CHANGE_IN_PLACE.finding(subject, message, evidence, node=name, link=number, address=address)
     links = {node.nodeid: frozenset(number for number, _ in node.addresses) for node in new.nodes}
     if len(set(links.values())) > 1:
-        evidence = [f"{after[one].name or one}: link {sorted(has)}" for one, has in links.items()]
+        evidence = [f"{after[nodeid].name or nodeid}: link {sorted(numbers)}" for nodeid, numbers in links.items()]
         yield LINKS_WOULD_DIFFER.finding(subject, "not all nodes would have the same corosync links", evidence)
     yield from unreadable(new, subject)
 
@@ -141,9 +143,9 @@ def _quorum(conf: CorosyncConf) -> str:
 
 
 def unreadable(conf: CorosyncConf, subject: str) -> Iterator[Finding]:
-    """Yield one finding where corosync or Proxmox VE would not read the text as it is meant."""
-    found = [f"line {line}: {why}" if line else why for line, why in objections(conf)]
-    if found:
+    """Yield a finding if corosync or Proxmox VE would not parse *conf* as intended."""
+    problems = [f"line {line}: {reason}" if line else reason for line, reason in objections(conf)]
+    if problems:
         yield CONF_NOT_READ_AS_MEANT.finding(
-            subject, "corosync and Proxmox VE would parse corosync.conf differently", found
+            subject, "corosync and Proxmox VE would parse corosync.conf differently", problems
         )

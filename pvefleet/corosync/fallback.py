@@ -1,9 +1,9 @@
-"""The fallback: what puts an old corosync.conf back on a node by itself, unless it is cancelled in time.
+"""The rollback timer, which restores the previous corosync.conf on a node unless it is cancelled in time.
 
-It stands on every node before a change and survives a reboot. On firing it looks first. Where the cluster is cut there
-is no quorum and /etc/pve is read-only: so the old content, with a version above the change's, goes into the node's own
-file, and is written back to /etc/pve once that takes writes. All nodes have the same bytes: whoever comes first, the
-others find them there already.
+The timer is armed on every node before a change and survives a reboot. When it fires, it first checks whether a
+rollback is needed. A partitioned cluster has no quorum and a read-only /etc/pve, so the old content, with a version
+above that of the change, goes into the node's local file first, and into /etc/pve once that is writable. All nodes hold
+identical rollback files, so it does not matter which node writes first.
 """
 
 from __future__ import annotations
@@ -22,17 +22,17 @@ LOCK = f"""\
 lock=/etc/pve/priv/lock/file-corosync_conf
 mine={FOLDER.rpartition("/")[0]}/file-corosync_conf
 release() {{
-  # Nobody's but ours: by the moment at which it was made. In a cluster that was just cut it cannot be given up yet.
+  # Release only a lock that pvefleet took, identified by its mtime. This fails just after a partition.
   if [ -s "$mine" ] && [ "$(timeout 5 stat -c %Y "$lock" 2>/dev/null)" = "$(cat "$mine")" ]; then
     timeout 5 rmdir "$lock" 2>/dev/null || return 0
   fi
   rm -f "$mine"
 }}
 """
-"""Shell text that gives Proxmox VE's own lock on corosync.conf up where it is ours."""
+"""Shell function that releases Proxmox VE's lock on corosync.conf if pvefleet holds it."""
 
 _FIRE = rf"""#!/bin/sh
-# Puts the old corosync.conf back where a change has cut this cluster. It looks first.
+# Restores the previous corosync.conf if a change has partitioned this cluster. It checks first whether that is needed.
 set -u
 export LC_ALL=C.UTF-8 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 dir={FOLDER} own=/etc/corosync/corosync.conf record=/etc/pve/corosync.conf
@@ -42,7 +42,7 @@ flock -n 9 || exit 0
 read -r up _ </proc/uptime
 up=${{up%%.*}}
 left=$(($(cat "$dir/deadline") - $(date +%s)))
-# A clock may have been set meanwhile, by an hour or by years; the time since the last boot is nobody's to set.
+# The clock may have been changed by an hour or by years. Prefer the uptime, which cannot be set.
 read -r boot due 2>/dev/null <"$dir/due" && [ "$boot" = "$(cat /proc/sys/kernel/random/boot_id)" ] && left=$((due - up))
 [ "$left" -le 2 ] || exit 0
 [ "$left" -le 0 ] || sleep "$left"
@@ -67,7 +67,7 @@ version_in() {{
 quorate() {{ timeout 5 corosync-quorumtool -s 2>/dev/null | grep -q '^Quorate:[[:space:]]*Yes'; }}
 writable() {{ [ "$(timeout 5 stat -c %A /etc/pve/local 2>/dev/null)" = lrwxr-xr-x ]; }}
 alike() {{
-  # alike VERSION: is there quorum, and does every member run it?
+  # alike VERSION: succeed if this node is quorate and every member runs VERSION.
   quorate || return 1
   map=$(timeout 5 corosync-cmapctl runtime.members. 2>/dev/null) || return 1
   joined=0
@@ -78,11 +78,11 @@ alike() {{
   done
 }}
 together() {{
-  # together VERSION: and is everyone a member who was there?
+  # together VERSION: like alike, but all previous members must also be present.
   alike "$1" && [ "$joined" -eq "$(echo "$ids" | wc -w)" ]
 }}
 theirs() {{
-  # theirs FILE: has somebody else written there since? Never two contents under one version.
+  # theirs FILE: succeed if another change has been written to FILE since. One version must never have two contents.
   held=$(version_in "$1")
   [ "${{held:-0}}" -gt "$back" ] || {{ [ "${{held:-0}}" -eq "$back" ] && ! timeout 5 cmp -s "$dir/revert" "$1"; }}
 }}
@@ -91,7 +91,7 @@ write_back() {{
   [ "$(version_in "$record")" -lt "$back" ] 2>/dev/null || return 0
   timeout 5 cp "$dir/revert" "$record.new.$(uname -n)" && timeout 30 mv -T "$record.new.$(uname -n)" "$record"
 }}
-# A node that has just started, or comes late because it was off, needs a while to find the others.
+# A node that has just booted, or that fires late because it was off, needs time to find the other nodes.
 tries=5 patience=600
 if [ "$up" -lt 180 ] || [ "$left" -lt -10 ]; then tries=40; fi
 while :; do
@@ -104,10 +104,10 @@ while :; do
     together "$now" && {{ [ "$now" -eq "$back" ] || linked; }} && [ "$(version_in "$record")" = "$now" ] &&
       over "not needed, all nodes are connected and running version $now"
   elif alike "$now"; then
-    # Whoever is away now is away for another reason, and could not come back to a version that it has slept through.
+    # Any offline node is offline for another reason, and could not rejoin if it missed a new version.
     over "not needed, the configuration was not changed (version $now)"
   elif [ "$patience" -gt 0 ] && ! quorate && systemctl is-active --quiet corosync; then
-    # Cut off before the change came here, if it ever came: the others tell, once they are there again.
+    # This node was isolated before the change reached it, if there was one. Wait for the other nodes to return.
     patience=$((patience - 1)) tries=$((tries + 1))
   fi
   tries=$((tries - 1))
@@ -216,7 +216,7 @@ if [ -e {UNITS}/{UNIT}.timer ] || [ -e {UNITS}/{UNIT}.service ]; then
   systemctl daemon-reload
 fi
 {LOCK}release
-# What a killed edit has left half-way; the record itself is only ever renamed to.
+# Remove the temporary file of a killed edit. corosync.conf itself is only ever replaced by a rename.
 if [ -e {FOLDER}/new ] && timeout 5 cmp -s {FOLDER}/new /etc/pve/corosync.conf.new; then
   timeout 5 rm -f /etc/pve/corosync.conf.new
 fi
@@ -226,22 +226,23 @@ sync {FOLDER.rpartition("/")[0]}
 
 
 def stage(node: str, edit: ConfEdit, ids: Sequence[int], links: int) -> Command:
-    """Return the command that puts both contents and the script on a node, and has corosync judge the new one.
+    """Return the command that stores the new file, its rollback file and the script on *node*, and validates the file.
 
-    *ids* are those of all members; *links*, how many connections each has to the others once the change has worked.
+    *ids* are the node IDs of all members. *links* is the number of connections that each member has to the others after
+    a successful change.
     """
-    both = f"{edit.text}{_PARTS}\n{edit.revert}".encode()
+    payload = f"{edit.text}{_PARTS}\n{edit.revert}".encode()
     arguments = (str(edit.version), " ".join(map(str, ids)), str(links))
     note = f"stage corosync.conf version {edit.version} and its rollback file; corosync -t"
-    return Command(node, ("/bin/sh", "-c", _STAGE, "pvefleet-stage", *arguments), _STAGE_SECONDS, both, note)
+    return Command(node, ("/bin/sh", "-c", _STAGE, "pvefleet-stage", *arguments), _STAGE_SECONDS, payload, note)
 
 
 def arm(node: str, seconds: int) -> Command:
-    """Return the command that sets the fallback: it fires after so many seconds, also after a reboot."""
+    """Return the command that arms the rollback timer to fire after *seconds*, even across a reboot."""
     note = f"{UNIT}.timer: restore the previous corosync.conf in {seconds} s if the cluster is partitioned"
     return Command(node, ("/bin/sh", "-c", _ARM, "pvefleet-arm", str(seconds)), _ARM_SECONDS, note=note)
 
 
 def cancel(node: str) -> Command:
-    """Return the command that takes the fallback away, unless it is at work."""
+    """Return the command that removes the rollback timer, unless a rollback is running."""
     return Command(node, ("/bin/sh", "-c", _CANCEL, "pvefleet-cancel"), _ARM_SECONDS, note=f"remove {UNIT}")

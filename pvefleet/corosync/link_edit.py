@@ -1,11 +1,11 @@
-"""Links in corosync.conf: added, removed, and given other addresses, as series of whole configurations.
+"""Add, remove and readdress links in corosync.conf, each as a series of complete configurations.
 
-An address never changes in place: corosync refuses such a reload as a whole, and leaves files and daemons on different
-versions. It changes by removing the link and adding it anew, while another link carries the traffic; a cluster with a
-single link gets a second one first. What is not possible is a ValueError.
+An address never changes in place: corosync rejects the entire reload, which leaves files and daemons on different
+versions. Instead, the link is removed and added again while another link carries the traffic. A cluster with a single
+link gets a second one first. An impossible change raises ValueError.
 
-corosync's token grows with the nodes that have link 0. Where that link goes or comes, ``token`` is set along, so that
-the effective one stays what it was.
+The effective token timeout grows with the number of nodes that have link 0. When that link is removed or added,
+``token`` is adjusted so that the effective timeout stays the same.
 """
 
 from __future__ import annotations
@@ -23,28 +23,28 @@ from pvefleet.corosync.totem import SHORT_TOKEN_MS, timer_findings
 from pvefleet.findings.totem import TOKEN_CHANGES, TOKEN_SET_ALONG
 
 LINKS = range(8)
-"""The numbers a link may have."""
+"""The valid link numbers."""
 
 Addresses = Mapping[str, str]
-"""The name of a node in the cluster to its address on one link."""
+"""The addresses of one link, by Proxmox VE node name."""
 
 _FIRST_PORT = 5405
 _RING = re.compile(r"ring([0-7])_addr")
 
 
 def link_numbers(conf: CorosyncConf) -> tuple[int, ...]:
-    """Return the numbers of the links that any node has, in order."""
+    """Return the sorted numbers of all links that any node has."""
     return tuple(sorted({number for node in conf.nodes for number, _ in node.addresses}))
 
 
 def link_addresses(conf: CorosyncConf, number: int) -> dict[str, str]:
-    """Return the addresses of one link, by the name of the node (its id where it has none)."""
-    found = {node.name or str(node.nodeid): dict(node.addresses).get(number) for node in conf.nodes}
-    return {name: address for name, address in found.items() if address is not None}
+    """Return the addresses of one link by node name, or by node ID for a node without a name."""
+    by_node = {node.name or str(node.nodeid): dict(node.addresses).get(number) for node in conf.nodes}
+    return {name: address for name, address in by_node.items() if address is not None}
 
 
 def link_port(conf: CorosyncConf | None, link: int) -> int:
-    """Return the port of a link: what ``mcastport`` says, if anything; else 5405 for link 0, 5406 for link 1 …"""
+    """Return the UDP port of *link*: its ``mcastport`` if that is set, otherwise 5405 plus the link number."""
     for interface in conf.section("totem").sections("interface") if conf else ():
         port = interface.get("mcastport")
         if interface_number(interface) == link and port and port.isdecimal():
@@ -55,46 +55,47 @@ def link_port(conf: CorosyncConf | None, link: int) -> int:
 def add_link(
     conf: CorosyncConf, number: int, addresses: Addresses, *, priority: int | None = None
 ) -> tuple[ConfEdit, ...]:
-    """Return the one edit that adds a link; *priority* is its ``knet_link_priority``."""
+    """Return the single edit that adds a link. *priority* is its ``knet_link_priority``."""
     settings = () if priority is None else (("knet_link_priority", str(priority)),)
     new = _with_kept_token(conf, with_link(conf, number, addresses, settings))
     return edits(conf, [(f"add link {number}", new)])
 
 
 def remove_link(conf: CorosyncConf, number: int) -> tuple[ConfEdit, ...]:
-    """Return the one edit that removes a link."""
+    """Return the single edit that removes a link."""
     return edits(conf, [(f"remove link {number}", _with_kept_token(conf, without_link(conf, number)))])
 
 
 def change_link(
     conf: CorosyncConf, number: int, addresses: Addresses, *, aside: tuple[int, Addresses] | None = None
 ) -> tuple[ConfEdit, ...]:
-    """Return the edits that give a link other addresses: remove it, add it anew, with its settings.
+    """Return the edits that change a link's addresses by removing it and adding it again with the same settings.
 
-    A node that is not among *addresses* keeps its own. *aside* is a further link, by number and addresses, that carries
-    the traffic meanwhile. It is added first, and stays: a cluster of one link needs it, and is better off with it.
+    A node that is not in *addresses* keeps its address. *aside* gives the number and addresses of an additional link
+    that carries the traffic during the change. That link is added first and is kept: a cluster with a single link needs
+    it for the change, and benefits from the redundancy afterwards.
     """
     if number not in link_numbers(conf):
         raise ValueError(f"link {number} does not exist")
     steps: list[tuple[str, CorosyncConf]] = []
-    now = conf
+    current = conf
     if aside is not None:
-        now = with_link(now, *aside)
-        steps.append((f"add link {aside[0]}, to carry the traffic", now))
+        current = with_link(current, *aside)
+        steps.append((f"add link {aside[0]}, to carry the traffic", current))
     old = interface_of(conf.section("totem"), number)
     settings = tuple((key, value) for key, value in old.settings() if key not in LINK_NUMBER)
     new = {**link_addresses(conf, number), **addresses}
-    without = without_link(now, number)
+    without = without_link(current, number)
     steps.append((f"remove link {number} with its old addresses", without))
     steps.append((f"add link {number} with its new addresses", with_link(without, number, new, settings)))
-    # Each against what the cluster has now: with link 0 back, the token is as it was.
-    return edits(conf, [(what, _with_kept_token(conf, new)) for what, new in steps])
+    # Compare each step with the current configuration, so that the token is restored when link 0 returns.
+    return edits(conf, [(description, _with_kept_token(conf, new)) for description, new in steps])
 
 
 def with_link(
     conf: CorosyncConf, number: int, addresses: Addresses, settings: tuple[tuple[str, str], ...] = ()
 ) -> CorosyncConf:
-    """Return *conf* with one more link, and *settings* in its ``interface`` section; the version stays."""
+    """Return *conf* with a new link that has *settings* in its ``interface`` section. The version is unchanged."""
     names = {node.name or str(node.nodeid) for node in conf.nodes}
     if number not in LINKS or number in link_numbers(conf):
         raise ValueError(f"link {number} already exists or is not in the range 0 to 7")
@@ -111,22 +112,22 @@ def with_link(
 
 
 def _with_address(node: Section, number: int, address: str) -> Section:
-    """Put the address behind those of lower links, as Proxmox VE sorts them."""
+    """Insert the address after those of lower-numbered links, which is how Proxmox VE sorts them."""
     links = {
-        at: int(match[1])
-        for at, item in enumerate(node.items)
+        index: int(match[1])
+        for index, item in enumerate(node.items)
         if isinstance(item, Setting) and (match := _RING.fullmatch(item.key))
     }
-    lower = [at for at, link in links.items() if link < number]
-    at = lower[-1] + 1 if lower else min(links, default=len(node.items))
-    return replace(node, items=(*node.items[:at], Setting(f"ring{number}_addr", address), *node.items[at:]))
+    lower = [index for index, link in links.items() if link < number]
+    position = lower[-1] + 1 if lower else min(links, default=len(node.items))
+    return replace(node, items=(*node.items[:position], Setting(f"ring{number}_addr", address), *node.items[position:]))
 
 
 def without_link(conf: CorosyncConf, number: int) -> CorosyncConf:
-    """Return *conf* without a link, its addresses and its ``interface`` section; the version stays."""
+    """Return *conf* without a link's addresses and ``interface`` section. The version is unchanged."""
     if number not in link_numbers(conf):
         raise ValueError(f"link {number} does not exist")
-    if any(not [one for one, _ in node.addresses if one != number] for node in conf.nodes):
+    if any(not [link for link, _ in node.addresses if link != number] for node in conf.nodes):
         raise ValueError(f"link {number} is the only link of at least one node")
     nodelist = conf.section("nodelist")
     for node in nodelist.sections("node"):
@@ -139,16 +140,16 @@ def without_link(conf: CorosyncConf, number: int) -> CorosyncConf:
 
 
 def _with_kept_token(old: CorosyncConf, new: CorosyncConf) -> CorosyncConf:
-    """Return *new* with the ``token`` that keeps the effective one what it is with *old*.
+    """Return *new* with ``token`` adjusted so that the effective token timeout is the same as in *old*.
 
-    It stays as it is where link 0 comes back and nobody has written a token, or where none would be small enough: then
-    the effective one grows with the nodes, as corosync means it.
+    The setting is not adjusted if link 0 is added and no token is set explicitly, or if the result would be too short.
+    The effective timeout then grows with the number of nodes, as corosync intends.
     """
-    more = growth(old, counted_nodes(old)) - growth(new, counted_nodes(new))
+    adjustment = growth(old, counted_nodes(old)) - growth(new, counted_nodes(new))
     totem = new.section("totem")
     written = whole(totem, "token")
-    token = (written or DEFAULTS["token"]) + more
-    if not more or (more < 0 and not written) or token < SHORT_TOKEN_MS:
+    token = (written or DEFAULTS["token"]) + adjustment
+    if not adjustment or (adjustment < 0 and not written) or token < SHORT_TOKEN_MS:
         return new
     setting = totem.setting("token")
     if token == DEFAULTS["token"] and setting is not None:
@@ -157,7 +158,7 @@ def _with_kept_token(old: CorosyncConf, new: CorosyncConf) -> CorosyncConf:
 
 
 def token_findings(old: CorosyncConf, new: CorosyncConf, *, ha_managed: bool) -> Iterator[Finding]:
-    """Yield what becomes of the token where link 0 goes or comes: the effective one before and after, its limits."""
+    """Yield how adding or removing link 0 affects the effective token timeout, and any limits that it then exceeds."""
     before, after = configured(old), configured(new)
     if before.counted == after.counted:
         return
@@ -167,10 +168,10 @@ def token_findings(old: CorosyncConf, new: CorosyncConf, *, ha_managed: bool) ->
         yield TOKEN_CHANGES.finding(new.cluster_name, message, lines)
         yield from timer_findings(new, len(new.nodes), ha_managed)
     elif old.section("totem").get("token") != new.section("totem").get("token"):
-        alone = configured(old, counted=after.counted).token
+        unadjusted = configured(old, counted=after.counted).token
         message = (
             f"the token setting is adjusted to keep the effective token timeout at {after.token} ms "
-            f"instead of {alone} ms"
+            f"instead of {unadjusted} ms"
         )
         yield TOKEN_SET_ALONG.finding(new.cluster_name, message, lines)
 

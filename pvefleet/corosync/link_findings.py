@@ -1,4 +1,4 @@
-"""What speaks against adding, removing or changing a link: addresses that cannot work, somebody left without a link."""
+"""Findings for adding, removing or changing a link: unusable addresses, and nodes that would be left without a link."""
 
 from __future__ import annotations
 
@@ -36,12 +36,12 @@ _IP = IPv4Address | IPv6Address
 
 @dataclass(frozen=True, slots=True)
 class AddressAnswers:
-    """What the nodes were asked about the addresses of a change, by their names in the cluster.
+    """The results of probing the addresses of a link change, by Proxmox VE node name.
 
     Attributes:
-        configured: the addresses that each node has on its interfaces; one that was not read is missing.
-        answered: pairs of node and address: the node reached that address. A pair that is missing was not reached.
-        versions: each node's version of corosync.
+        configured: the addresses on each node's interfaces. A node that could not be read is missing.
+        answered: pairs of a node and an address that it could ping. A missing pair was not reached.
+        versions: each node's corosync version.
     """
 
     configured: Mapping[str, tuple[str, ...]]
@@ -51,11 +51,11 @@ class AddressAnswers:
 
 @dataclass(frozen=True, slots=True)
 class LinkWorld(AddressAnswers):
-    """All that a change of links is judged by.
+    """The probe results together with the current link states: everything needed to check a link change.
 
     Attributes:
-        links: every link in both directions, as the node at its start sees it; names as in hosts.toml.
-        names: the name in the cluster to the name in hosts.toml, where they differ.
+        links: every link in both directions, as seen by its source node, with node names as in hosts.toml.
+        names: the hosts.toml name for each Proxmox VE node name; needed only if the two differ.
     """
 
     links: Collection[LinkRow]
@@ -63,14 +63,14 @@ class LinkWorld(AddressAnswers):
 
 
 def link_world(facts: ClusterFacts, asked: AddressAnswers) -> LinkWorld:
-    """Return what was asked, with the links as they are now."""
+    """Combine the probe results *asked* with the current link states."""
     names = {node.pve_name: node.name for node in facts.nodes}
     rows = link_rows(facts, membership(facts))
     return LinkWorld(asked.configured, asked.answered, asked.versions, rows, names)
 
 
 def add_findings(conf: CorosyncConf, number: int, addresses: Addresses, world: LinkWorld) -> Iterator[Finding]:
-    """Yield what speaks against adding a link."""
+    """Yield the findings for adding a link."""
     yield from _always(conf, world)
     if number not in LINKS:
         yield NO_SUCH_LINK.finding(f"link{number}", f"invalid corosync link number {number}: expected 0 to 7")
@@ -81,7 +81,7 @@ def add_findings(conf: CorosyncConf, number: int, addresses: Addresses, world: L
 
 
 def remove_findings(conf: CorosyncConf, number: int, world: LinkWorld) -> Iterator[Finding]:
-    """Yield what speaks against removing a link."""
+    """Yield the findings for removing a link."""
     yield from _always(conf, world)
     if number not in link_numbers(conf):
         yield NO_SUCH_LINK.finding(f"link{number}", f"corosync link {number} does not exist")
@@ -101,7 +101,7 @@ def change_findings(
     *,
     aside: tuple[int, Addresses] | None = None,
 ) -> Iterator[Finding]:
-    """Yield what speaks against giving a link other addresses; arguments as for :func:`link_edit.change_link`."""
+    """Yield the findings for changing a link's addresses. The arguments are as for :func:`link_edit.change_link`."""
     yield from _always(conf, world)
     if number not in link_numbers(conf):
         yield NO_SUCH_LINK.finding(f"link{number}", f"corosync link {number} does not exist")
@@ -124,15 +124,15 @@ def change_findings(
 
 
 def _unconnected(conf: CorosyncConf, world: LinkWorld, *, without: int | None = None) -> Iterator[Finding]:
-    """Yield one finding for each pair of nodes that no link that stays connects, seen from both ends."""
+    """Yield a finding for each pair of nodes that no remaining link connects, as seen from both ends."""
     staying = [link for link in link_numbers(conf) if link != without]
     names = [world.names.get(name, name) for name in (node.name or str(node.nodeid) for node in conf.nodes)]
     up = {(row.source, row.target, row.link) for row in world.links if row.state is LinkState.CONNECTED}
-    which = ", ".join(f"link {link}" for link in staying) or "none"
-    for one, other in combinations(names, 2):
-        if not any((one, other, link) in up and (other, one, link) in up for link in staying):
-            message = f"no remaining corosync link is connected between {one} and {other} (remaining: {which})"
-            yield NODE_WOULD_LOSE_ALL_LINKS.finding(f"{one}-{other}", message)
+    remaining = ", ".join(f"link {link}" for link in staying) or "none"
+    for first, second in combinations(names, 2):
+        if not any((first, second, link) in up and (second, first, link) in up for link in staying):
+            message = f"no remaining corosync link is connected between {first} and {second} (remaining: {remaining})"
+            yield NODE_WOULD_LOSE_ALL_LINKS.finding(f"{first}-{second}", message)
 
 
 def _always(conf: CorosyncConf, world: LinkWorld) -> Iterator[Finding]:
@@ -187,14 +187,14 @@ def _unique(conf: CorosyncConf, number: int, parsed: Mapping[str, _IP]) -> Itera
             known = _usable(text)
             if link != number and known is not None:
                 owners.setdefault(str(known), []).append(f"{node.name or node.nodeid}, link {link}")
-    for address_text, where in owners.items():
-        if len(where) > 1:
-            message = f"address {address_text} would be used {len(where)} times in corosync.conf"
-            yield ADDRESS_USED_TWICE.finding(address_text, message, where)
+    for address_text, users in owners.items():
+        if len(users) > 1:
+            message = f"address {address_text} would be used {len(users)} times in corosync.conf"
+            yield ADDRESS_USED_TWICE.finding(address_text, message, users)
 
 
 def _real(parsed: Mapping[str, _IP], world: LinkWorld, replaced: Addresses) -> Iterator[Finding]:
-    """Judge the addresses by what the nodes say; those that stay as they are work or do not work already."""
+    """Check the addresses against the probe results. Pairs of unchanged addresses need no reachability check."""
     for name, address in parsed.items():
         if name not in world.configured:
             yield ADDRESS_NOT_ON_NODE.finding(name, f"the IP addresses of {name} could not be read")
@@ -205,30 +205,30 @@ def _real(parsed: Mapping[str, _IP], world: LinkWorld, replaced: Addresses) -> I
                 [f"configured addresses: {', '.join(sorted(world.configured[name])) or 'none'}"],
             )
     answered = {(name, _usable(text)) for name, text in world.answered}
-    same = {name for name, text in replaced.items() if name in parsed and _usable(text) == parsed[name]}
+    unchanged = {name for name, text in replaced.items() if name in parsed and _usable(text) == parsed[name]}
     for source in parsed:
         for target, address in parsed.items():
-            if source == target or {source, target} <= same or (source, address) in answered:
+            if source == target or {source, target} <= unchanged or (source, address) in answered:
                 continue
             message = f"{source} cannot ping {target} at {address}"
             yield ADDRESS_SILENT.finding(f"{source}-{target}", message, node=source, address=str(address))
 
 
 def parse_addresses(texts: Iterable[str]) -> dict[str, str]:
-    """Return node to address of ``--address NODE=IP`` each."""
-    found: dict[str, str] = {}
+    """Parse ``--address NODE=IP`` values into addresses by node name."""
+    addresses: dict[str, str] = {}
     for text in texts:
         name, equals, address = (part.strip() for part in text.partition("="))
         if not equals or not name or not address:
             raise UsageError(f"invalid --address {text!r}: expected NODE=IP", hint="example: --address pve01=10.78.0.1")
-        if name in found:
+        if name in addresses:
             raise UsageError(f"--address is given more than once for {name}")
-        found[name] = address
-    return found
+        addresses[name] = address
+    return addresses
 
 
 def parse_link(text: str) -> int:
-    """Return the number that ``--link`` names."""
+    """Parse the link number given with ``--link``."""
     if not text.isdecimal():
         hint = f"list the links: {PROGRAM} cluster.links"
         raise UsageError(f"invalid --link {text!r}: expected a number from 0 to 7", hint=hint)

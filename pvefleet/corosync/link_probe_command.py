@@ -1,4 +1,4 @@
-"""Asking every node about addresses of links: which it has, which of the others' it reaches, which corosync it runs."""
+"""Build the procedures that change links, after probing each node's addresses, reachability and corosync version."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ wait
 
 
 def ask(fleet: Fleet, addresses: Sequence[str]) -> AddressAnswers:
-    """Return what the nodes said; each is to reach these *addresses*."""
+    """Return each node's own addresses and corosync version, and which of *addresses* it can ping."""
 
     def work(node: Node) -> str:
         return script(node, _ASK, *addresses, timeout=_SECONDS).text
@@ -40,15 +40,15 @@ def ask(fleet: Fleet, addresses: Sequence[str]) -> AddressAnswers:
         if outcome.value is None:
             continue
         name = names[outcome.node]
-        said = [line.partition(" ") for line in outcome.value.splitlines()]
-        configured[name] = tuple(value for key, _, value in said if key == "has")
-        versions.update((name, value) for key, _, value in said if key == "corosync")
-        answered += [(name, value) for key, _, value in said if key == "reaches"]
+        lines = [line.partition(" ") for line in outcome.value.splitlines()]
+        configured[name] = tuple(value for key, _, value in lines if key == "has")
+        versions.update((name, value) for key, _, value in lines if key == "corosync")
+        answered += [(name, value) for key, _, value in lines if key == "reaches"]
     return AddressAnswers(configured, tuple(sorted(answered)), versions)
 
 
 def by_cluster_name(fleet: Fleet, addresses: Mapping[str, str]) -> dict[str, str]:
-    """Return *addresses* by the nodes' names in the cluster; they are given by those in hosts.toml."""
+    """Convert the keys of *addresses* from hosts.toml names to Proxmox VE node names."""
     names = {entry.name: entry.pve_name for entry in fleet.entries}
     keys = {name: key_of(name, fleet.entries) for name in addresses}
     unknown = [name for name, key in keys.items() if key not in names]
@@ -60,20 +60,20 @@ def by_cluster_name(fleet: Fleet, addresses: Mapping[str, str]) -> dict[str, str
 
 
 def from_inventory(fleet: Fleet, link: int) -> dict[str, str]:
-    """Return the addresses of one link that hosts.toml gives, by the nodes' names in the cluster."""
-    found = {entry.pve_name: dict(entry.links).get(link) for entry in fleet.entries}
-    return {name: address for name, address in found.items() if address is not None}
+    """Return the addresses of *link* from hosts.toml, by Proxmox VE node name."""
+    by_node = {entry.pve_name: dict(entry.links).get(link) for entry in fleet.entries}
+    return {name: address for name, address in by_node.items() if address is not None}
 
 
 def add_link(fleet: Fleet, link: str, addresses: Sequence[str], *, disarm_ha: bool) -> Any:
-    """Return the procedure that adds a link; a node without an address among these has that of hosts.toml."""
+    """Return the procedure that adds a link. A node that is not in *addresses* gets its address from hosts.toml."""
     from pvefleet.corosync.change_links import AddLink
 
     number = parse_link(link)
     wanted = by_cluster_name(fleet, parse_addresses(addresses))
-    usual = from_inventory(fleet, number)
-    asked = ask(fleet, tuple((usual | wanted).values()))
-    return AddLink(link=number, addresses=wanted, usual=usual, asked=asked, disarm_ha=disarm_ha)
+    defaults = from_inventory(fleet, number)
+    probe = ask(fleet, tuple((defaults | wanted).values()))
+    return AddLink(link=number, addresses=wanted, usual=defaults, asked=probe, disarm_ha=disarm_ha)
 
 
 def remove_link(fleet: Fleet, link: str, *, disarm_ha: bool) -> Any:
@@ -86,9 +86,9 @@ def remove_link(fleet: Fleet, link: str, *, disarm_ha: bool) -> Any:
 def change_link(
     fleet: Fleet, link: str, addresses: Sequence[str], over: str, over_addresses: Sequence[str], *, disarm_ha: bool
 ) -> Any:
-    """Return the procedure that gives a link other addresses; a node that is not named keeps its own.
+    """Return the procedure that changes a link's addresses. A node that is not in *addresses* keeps its address.
 
-    *over* is the number of a link that is added first; empty: none is. Its addresses are as those of :func:`add_link`.
+    *over* is the number of a link to add first, or empty for none. Its addresses are given as for :func:`add_link`.
     """
     from pvefleet.corosync.change_links import ChangeLink
 
@@ -99,18 +99,20 @@ def change_link(
         raise UsageError("cluster.change-link needs at least one new address", hint=hint)
     if over_addresses and not over:
         raise UsageError("--over-address requires --over", hint="example: --over 1 --over-address NODE=IP")
-    further = parse_link(over) if over else None
-    theirs = by_cluster_name(fleet, parse_addresses(over_addresses))
-    usual = {} if further is None else from_inventory(fleet, further)
-    # Those that stay are asked about as well, where hosts.toml knows them: all pairs have to reach one another.
-    others = from_inventory(fleet, number)
-    asked = ask(fleet, tuple(dict.fromkeys((*wanted.values(), *others.values(), *(usual | theirs).values()))))
+    extra_link = parse_link(over) if over else None
+    extra_addresses = by_cluster_name(fleet, parse_addresses(over_addresses))
+    defaults = {} if extra_link is None else from_inventory(fleet, extra_link)
+    # Also probe the unchanged addresses that hosts.toml lists, because every pair of nodes must be able to connect.
+    current = from_inventory(fleet, number)
+    probe = ask(
+        fleet, tuple(dict.fromkeys((*wanted.values(), *current.values(), *(defaults | extra_addresses).values())))
+    )
     return ChangeLink(
         link=number,
         addresses=wanted,
-        asked=asked,
-        over=further,
-        over_addresses=theirs,
-        over_usual=usual,
+        asked=probe,
+        over=extra_link,
+        over_addresses=extra_addresses,
+        over_usual=defaults,
         disarm_ha=disarm_ha,
     )

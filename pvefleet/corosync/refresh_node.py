@@ -1,7 +1,7 @@
-"""``cluster.refresh-node``: a node that slept through a change of corosync.conf gets the cluster's, and comes back.
+"""``cluster.refresh-node``: bring back a node that was offline during a change of corosync.conf.
 
-corosync of such a node ends with "config version is different than my config version": it needs the newer file and a
-start, nothing else; pmxcfs finds the others by itself.
+On such a node, corosync exits with "config version is different than my config version". It needs only the newer file
+and a start; pmxcfs then reconnects by itself.
 """
 
 from __future__ import annotations
@@ -52,32 +52,34 @@ sync /etc/corosync
 
 
 def conf_of_others(facts: ClusterFacts, *, node: str) -> ConfFile | None:
-    """Return the corosync.conf that all other nodes with quorum have in both files and run; None where they do not."""
-    found: dict[str, ConfFile] = {}
-    for one in facts.responding_nodes:
-        record, local, cmap = one.conf_cluster_file.value, one.conf_running_file.value, one.cmap.value
-        if one.name == node or one.quorum.value is None or not one.quorum.value.quorate:
+    """Return the corosync.conf that all other quorate nodes have in both files and are running; None if they differ."""
+    by_digest: dict[str, ConfFile] = {}
+    for peer in facts.responding_nodes:
+        record, local, cmap = peer.conf_cluster_file.value, peer.conf_running_file.value, peer.cmap.value
+        if peer.name == node or peer.quorum.value is None or not peer.quorum.value.quorate:
             continue
         if record is None or local is None or cmap is None or record.digest != local.digest:
             return None
         if cmap.int("totem.config_version") != record.conf.config_version:
             return None
-        found[record.digest] = record
-    return next(iter(found.values())) if len(found) == 1 else None
+        by_digest[record.digest] = record
+    return next(iter(by_digest.values())) if len(by_digest) == 1 else None
 
 
 def others_hold(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
-    """Does the rest of the cluster still run this configuration, with quorum?"""
-    found = conf_of_others(facts, node=node)
-    if found is None:
+    """Check that the rest of the cluster is quorate and still runs the configuration with this SHA-256 *digest*."""
+    reference = conf_of_others(facts, node=node)
+    if reference is None:
         return unmet(_NO_SOURCE)
-    return MET if found.digest == digest else unmet("the cluster's corosync.conf has changed since the plan was made")
+    return (
+        MET if reference.digest == digest else unmet("the cluster's corosync.conf has changed since the plan was made")
+    )
 
 
 def has_file(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
-    """Does the node's own file hold this content?"""
-    seen = _node(facts, node)
-    copy = seen.conf_running_file.value if seen else None
+    """Check that /etc/corosync/corosync.conf on *node* has this SHA-256 *digest*."""
+    node_facts = _node(facts, node)
+    copy = node_facts.conf_running_file.value if node_facts else None
     if copy is None:
         return unmet(f"/etc/corosync/corosync.conf on {node} could not be read")
     if copy.digest != digest:
@@ -86,32 +88,42 @@ def has_file(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
 
 
 def back(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
-    """Is the node a member by every quorate node's view, with this configuration in its file and running?"""
+    """Check that every quorate node sees *node* as a member, and that *node* has and runs this configuration."""
     file = has_file(facts, node=node, digest=digest)
     if not file.met:
         return file
-    seen = _node(facts, node)
-    if seen is None or seen.quorum.value is None or seen.cmap.value is None or seen.conf_running_file.value is None:
+    node_facts = _node(facts, node)
+    if (
+        node_facts is None
+        or node_facts.quorum.value is None
+        or node_facts.cmap.value is None
+        or node_facts.conf_running_file.value is None
+    ):
         return unmet(f"corosync is not running on {node}")
-    if seen.cmap.value.int("totem.config_version") != seen.conf_running_file.value.conf.config_version:
+    if node_facts.cmap.value.int("totem.config_version") != node_facts.conf_running_file.value.conf.config_version:
         return unmet(f"corosync on {node} is running a different config version than its corosync.conf")
-    if not seen.quorum.value.quorate:
+    if not node_facts.quorum.value.quorate:
         return unmet(f"{node} is not quorate")
-    mine = seen.quorum.value.nodeid
-    for one in facts.responding_nodes:
-        view = one.quorum.value
-        if view is not None and view.quorate and mine not in {member.nodeid for member in view.members}:
-            return unmet(f"{node} is not in the corosync membership of {one.name}")
+    nodeid = node_facts.quorum.value.nodeid
+    for peer in facts.responding_nodes:
+        view = peer.quorum.value
+        if view is not None and view.quorate and nodeid not in {member.nodeid for member in view.members}:
+            return unmet(f"{node} is not in the corosync membership of {peer.name}")
     return MET
 
 
 def _node(facts: ClusterFacts, name: str) -> NodeFacts | None:
-    return next((one for one in facts.nodes if one.name == name), None)
+    return next((node for node in facts.nodes if node.name == name), None)
 
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on: the others' corosync.conf, and whether the node is *well* with it already."""
+    """The facts on which the plan of a refresh depends.
+
+    Attributes:
+        text: the corosync.conf of the other nodes.
+        well: whether the node is already a healthy member with that configuration.
+    """
 
     text: str
     version: int
@@ -121,7 +133,7 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class RefreshNode(Procedure[Premise]):
-    """Give a node the cluster's corosync.conf and start its corosync."""
+    """Copy the cluster's corosync.conf to a node and start corosync on it."""
 
     name: ClassVar[str] = "cluster.refresh-node"
     reads: ClassVar[frozenset[Section]] = frozenset(
@@ -135,66 +147,63 @@ class RefreshNode(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"bring {self.node} back into the cluster"
 
     @property
     def nothing_to_do_reason(self) -> str:
-        """Why nothing has to be done, where there is no step."""
         return f"{self.node} is already a member and has the cluster's corosync.conf"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} cluster.status"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what speaks against it: above all that the node was removed."""
+        """Yield the blockers of the refresh. The most important one is that the node was removed from the cluster."""
         yield from corosync_change.leftover_findings(facts)
         node = self.node
-        others, seen = conf_of_others(facts, node=node), _node(facts, node)
-        if others is None:
+        reference, node_facts = conf_of_others(facts, node=node), _node(facts, node)
+        if reference is None:
             yield NO_CONF_SOURCE.finding(node, _NO_SOURCE)
             return
-        if seen is None or not any(one.name == seen.pve_name for one in others.conf.nodes):
+        if node_facts is None or not any(entry.name == node_facts.pve_name for entry in reference.conf.nodes):
             yield NODE_NOT_IN_CLUSTER_ANY_MORE.finding(node, f"the cluster's corosync.conf does not list {node}")
             return
         keys = {
-            one.name: one.health.authkey.value
-            for one in facts.responding_nodes
-            if one.health and one.health.authkey.value
+            peer.name: peer.health.authkey.value
+            for peer in facts.responding_nodes
+            if peer.health and peer.health.authkey.value
         }
-        theirs = {name: key for name, key in keys.items() if name != node}
-        if keys.get(node) not in theirs.values():
+        peer_keys = {name: key for name, key in keys.items() if name != node}
+        if keys.get(node) not in peer_keys.values():
             evidence = [f"{name} {key[:12]}…" for name, key in keys.items()]
-            how = "differs from the other nodes" if node in keys else "could not be read"
-            message = f"the corosync authkey of {node} {how}"
-            yield NODE_WITHOUT_AUTHKEY.finding(node, message, evidence, member=next(iter(theirs), "MEMBER"))
-        if back(facts, node=node, digest=others.digest).met:
+            problem = "differs from the other nodes" if node in keys else "could not be read"
+            message = f"the corosync authkey of {node} {problem}"
+            yield NODE_WITHOUT_AUTHKEY.finding(node, message, evidence, member=next(iter(peer_keys), "MEMBER"))
+        if back(facts, node=node, digest=reference.digest).met:
             message = (
-                f"{node} is already a member with the current corosync.conf (version {others.conf.config_version})"
+                f"{node} is already a member with the current corosync.conf (version {reference.conf.config_version})"
             )
             yield NODE_UP_TO_DATE.finding(node, message)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return the others' configuration."""
-        found, timers = conf_of_others(facts, node=self.node), cluster_timers(facts)
-        if found is None or timers is None:
+        """Return the configuration of the other nodes."""
+        reference, timers = conf_of_others(facts, node=self.node), cluster_timers(facts)
+        if reference is None or timers is None:
             raise Refused("could not read a consistent corosync.conf and the running timers from the other nodes")
-        text = serialise(found.conf)
-        if digest(text) != found.digest:
+        text = serialise(reference.conf)
+        if digest(text) != reference.digest:
             raise Refused("cannot copy the cluster's corosync.conf: the file cannot be reproduced byte for byte")
-        well = back(facts, node=self.node, digest=found.digest).met
-        well = well and cluster_health.pmxcfs_writable(facts, node=self.node).met
-        return Premise(text, found.conf.config_version, timers, well)
+        healthy = back(facts, node=self.node, digest=reference.digest).met
+        healthy = healthy and cluster_health.pmxcfs_writable(facts, node=self.node).met
+        return Premise(text, reference.conf.config_version, timers, healthy)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield one lane: the file, then the start; none where the node is well."""
+        """Yield one lane that writes the file and starts corosync, unless the node is already healthy."""
         if premise.well:
             return
         wanted, node = digest(premise.text), self.node
-        others = partial(others_hold, node=node, digest=wanted)
-        has_it = partial(has_file, node=node, digest=wanted)
+        cluster_unchanged = partial(others_hold, node=node, digest=wanted)
+        has_conf = partial(has_file, node=node, digest=wanted)
         put = Command(
             node,
             ("/bin/sh", "-c", _PUT, "pvefleet-refresh"),
@@ -208,9 +217,9 @@ class RefreshNode(Procedure[Premise]):
                     id=f"file/{node}",
                     title=f"write the cluster's corosync.conf (version {premise.version}) on {node}",
                     reads=_STEP_READS,
-                    gate=(others,),
+                    gate=(cluster_unchanged,),
                     act=(put,),
-                    done=(has_it,),
+                    done=(has_conf,),
                     timeout=_LOOK,
                 ),
                 Step(
@@ -219,8 +228,8 @@ class RefreshNode(Procedure[Premise]):
                     reads=_STEP_READS,
                     gate_reads=frozenset({Section.COROSYNC_START}),
                     gate=(
-                        others,
-                        has_it,
+                        cluster_unchanged,
+                        has_conf,
                         partial(cluster_health.conf_accepted, node=node),
                         partial(cluster_health.key_shared, node=node),
                         partial(cluster_health.room_to_start, node=node),

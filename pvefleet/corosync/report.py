@@ -1,4 +1,4 @@
-"""The report of ``cluster.corosync``: the configuration, where it differs, and the timers that follow from it."""
+"""The records of the ``cluster.corosync`` report: the configuration, its drift, and the resulting timers."""
 
 from __future__ import annotations
 
@@ -11,42 +11,42 @@ from pvefleet.cluster.totem import Timers
 
 
 class Waits(StrEnum):
-    """What it takes until a difference is gone."""
+    """The action that resolves a configuration difference."""
 
     COPY = "copy"
-    """/etc/corosync/corosync.conf is not what the newest /etc/pve/corosync.conf says."""
+    """/etc/corosync/corosync.conf differs from the newest /etc/pve/corosync.conf."""
     RELOAD = "reload"
-    """corosync runs with another value than its file holds."""
+    """corosync is running with a value that differs from its file."""
     NEXT_RELOAD = "next-reload"
-    """Link timers: corosync takes them up with the reload after the one that changed the token."""
+    """corosync applies new link timers only with the reload after the one that changed the token timeout."""
     RESTART = "restart"
-    """The key is read when corosync starts."""
+    """corosync reads the key only at startup."""
     REFUSED = "refused"
-    """An address that changed in place: corosync refuses the reload, and everything else in it."""
+    """An address of an active link was changed, so corosync rejects the entire reload."""
 
 
 class Reload(StrEnum):
-    """How the node's last reload ended, by ``config.reload_status``."""
+    """The result of a node's last corosync reload, according to ``config.reload_status``."""
 
     OK = "ok"
     REFUSED = "refused"
     NONE = "none"
-    """There was none since corosync started."""
+    """There has been no reload since corosync started."""
     UNKNOWN = "unknown"
 
 
 class Origin(StrEnum):
-    """Where the value of a timer comes from."""
+    """The origin of a timer's value."""
 
     SET = "set"
     DEFAULT = "default"
     COMPUTED = "computed"
-    """corosync works it out of others."""
+    """corosync computes the value from other timers."""
 
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """One setting of the configuration, by its path: ``totem.token``, ``totem.interface.1.knet_link_priority``."""
+    """A corosync setting and its path, such as ``totem.token`` or ``totem.interface.1.knet_link_priority``."""
 
     key: str
     value: str
@@ -54,13 +54,13 @@ class Setting:
 
 @dataclass(frozen=True, slots=True)
 class MemberRow:
-    """One node of the nodelist.
+    """One node in the nodelist.
 
     Attributes:
-        name: its name in hosts.toml, or in the cluster where hosts.toml does not list it.
-        nodeid: corosync's id.
-        votes: its votes.
-        addresses: link number and address.
+        name: the node's name in hosts.toml, or its Proxmox VE name if hosts.toml does not list it.
+        nodeid: the corosync node ID.
+        votes: the node's quorum votes.
+        addresses: the node's address on each link.
     """
 
     name: str
@@ -71,16 +71,16 @@ class MemberRow:
 
 @dataclass(frozen=True, slots=True)
 class CopyRow:
-    """One node's copies of the configuration.
+    """The copies of corosync.conf on one node.
 
     Attributes:
-        name: its name in hosts.toml.
-        cluster_version: of /etc/pve/corosync.conf there; None where it was not read.
-        local_version: of /etc/corosync/corosync.conf; None where it was not read.
-        running_version: what its corosync runs; None where it does not, or was not asked.
-        same: have both files the same bytes? None where one was not read.
-        reload: see :class:`Reload`.
-        note: why something is missing, one line.
+        name: the node's name in hosts.toml.
+        cluster_version: the version of /etc/pve/corosync.conf on the node; None if it could not be read.
+        local_version: the version of /etc/corosync/corosync.conf; None if it could not be read.
+        running_version: the version that corosync is running; None if corosync is not running or was not queried.
+        same: whether the two files are identical; None if either could not be read.
+        reload: the result of the last reload; see :class:`Reload`.
+        note: one line that explains any missing value.
     """
 
     name: str
@@ -94,17 +94,17 @@ class CopyRow:
 
 @dataclass(frozen=True, slots=True)
 class DriftRow:
-    """One setting that is not the same everywhere; None stands for *not written*.
+    """A setting that differs between the files and the running corosync. None means that it is not set.
 
-    For link timers that follow late, ``local`` is what the file comes to.
+    For link timers that wait for the next reload, ``local`` is the value computed from the file.
 
     Attributes:
-        key: its path.
-        waits: see :class:`Waits`.
-        nodes: where it is so.
-        record: by the newest configuration that was read.
-        local: by /etc/corosync/corosync.conf of these nodes.
-        running: what their corosync works with.
+        key: the setting's path.
+        waits: the action that resolves the difference; see :class:`Waits`.
+        nodes: the nodes that have this difference.
+        record: the value in the newest configuration that was read.
+        local: the value in /etc/corosync/corosync.conf on these nodes.
+        running: the value that corosync uses on these nodes.
     """
 
     key: str
@@ -117,7 +117,7 @@ class DriftRow:
 
 @dataclass(frozen=True, slots=True)
 class NodeValue:
-    """What one node runs with."""
+    """The running value of a timer on one node."""
 
     node: str
     value: int
@@ -125,16 +125,16 @@ class NodeValue:
 
 @dataclass(frozen=True, slots=True)
 class TimerRow:
-    """One effective timer.
+    """One effective corosync timer.
 
     Attributes:
-        key: as corosync.conf calls it.
-        value: what the nodes run with, the longest where they differ; None where no node could say.
-        configured: what the newest configuration comes to; None where it is not understood or was not read.
+        key: the timer's name in corosync.conf.
+        value: the running value, or the highest one if the nodes differ; None if no node reported it.
+        configured: the value that results from the newest configuration; None if that could not be read or parsed.
         unit: ``ms``, or empty for a count.
-        origin: see :class:`Origin`; by the configuration.
-        how: the sum, in words: ``1000 + 1 x 125``.
-        differing: the nodes' own values, where they differ.
+        origin: the origin of the configured value; see :class:`Origin`.
+        how: the setting or formula behind the value, such as ``1000 + 1 x 125``.
+        differing: each node's running value, if the nodes differ.
     """
 
     key: str
@@ -148,16 +148,16 @@ class TimerRow:
 
 @dataclass(frozen=True, slots=True)
 class CorosyncReport(ClusterReport):
-    """The whole of ``cluster.corosync``.
+    """The result of ``cluster.corosync``.
 
     Attributes:
-        config_version: of the newest configuration that was read; None where none was.
-        settings: that configuration but for the nodelist, in the order of the file.
-        members: its nodelist.
+        config_version: the version of the newest configuration that was read; None if none could be read.
+        settings: the settings of that configuration except the nodelist, in file order.
+        members: the nodelist of that configuration.
         copies: one row per node.
-        drift: settings that differ.
+        drift: the settings that differ.
         timers: the effective timers.
-        times: what they come to, in seconds; None where nothing was seen.
+        times: the resulting failure detection and recovery times in seconds; None if no timers could be read.
     """
 
     about = "corosync"

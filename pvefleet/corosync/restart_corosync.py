@@ -1,7 +1,7 @@
-"""``cluster.restart-corosync``: corosync restarted on one node after another, the HA manager's last.
+"""``cluster.restart-corosync``: restart corosync on one node at a time, with the CRM master last.
 
-Only the node's own restart proves a step (another start tick); the next step begins when every node sees every other
-again, in a ring that has stayed the same for a while, on all links, with /etc/pve writable and HA content.
+A step is done only when the node's corosync has a new start time. The next step starts once all nodes see each other on
+all links, the ring has been stable for a while, /etc/pve is writable and HA has settled.
 """
 
 from __future__ import annotations
@@ -27,16 +27,16 @@ from pvefleet.findings.restart import GUEST_MIGRATING, RESTART_COSTS_QUORUM, RES
 from pvefleet.ha import disarmed_ha
 
 ARMED_LIMIT = 40.0
-"""Seconds that a restart under an armed watchdog may take: the watchdog fires 60 s after the last renewal."""
+"""Seconds allowed for a restart while the watchdog is armed. The watchdog fires 60 s after its last renewal."""
 ARMED_COMMAND = 10.0
-"""So many of them for the command itself, which returns within 2."""
+"""The part of that time allowed for the restart command, which normally returns within 2 s."""
 _SAFE_LINKS = 2
 _LEAST_HOLD = 3.0
-"""Seconds that the cluster must stay well before the next node is touched."""
+"""Minimum number of seconds for which the cluster must stay healthy before the next node is restarted."""
 
 
 def restart_findings(facts: ClusterFacts, nodes: Sequence[str], *, disarming: bool) -> Iterator[Finding]:
-    """Yield the risks of restarting corosync on *nodes*, one after another; *disarming*: is HA disarmed first?"""
+    """Yield the risks of restarting corosync on *nodes* in turn. *disarming* is true if HA is disarmed first."""
     if not disarming and not cluster_health.disarmed(facts).met:
         armed = set(cluster_health.armed_nodes(facts))
         for name in nodes:
@@ -46,36 +46,38 @@ def restart_findings(facts: ClusterFacts, nodes: Sequence[str], *, disarming: bo
     if two_alone(facts):
         subject = facts.cluster or "cluster"
         yield RESTART_COSTS_QUORUM.finding(subject, "the two-node cluster loses quorum during each corosync restart")
-    for name, why in migrating(facts):
-        yield GUEST_MIGRATING.finding(name, why)
+    for name, reason in migrating(facts):
+        yield GUEST_MIGRATING.finding(name, reason)
 
 
 def migrating(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
-    """Yield each node from which guests are being migrated, or of which that was not seen, and what was seen.
+    """Yield the name and a message for each node from which guests are migrating, or for which that is unknown.
 
-    At its end a migration moves the guest's configuration, and a node whose corosync restarts takes no writes for some
-    seconds. That matters on the target as well, but the list of tasks names the source alone.
+    A migration ends by moving the guest's configuration, and /etc/pve is read-only for a few seconds on a node whose
+    corosync restarts. This also affects the target node, but the task list names only the source.
     """
     for node in facts.responding_nodes:
-        seen = node.ha.moving if node.ha else None
-        if seen is None or (seen.problem and seen.kind is not ProblemKind.ABSENT):
+        migrations = node.ha.moving if node.ha else None
+        if migrations is None or (migrations.problem and migrations.kind is not ProblemKind.ABSENT):
             yield node.name, f"could not determine whether guests are being migrated from {node.name}"
             continue
-        # What a power cut has ended stays in the list until the next task begins.
+        # A task that was ended by a power failure stays in the list until the next task starts.
         booted = node.ha.clock - node.machine.value.uptime if node.ha and node.machine.value else 0.0
-        guests = [str(one.vmid) for one in seen.value or () if one.since >= booted]
+        guests = [str(migration.vmid) for migration in migrations.value or () if migration.since >= booted]
         if guests:
             subject = f"guest {guests[0]} is" if len(guests) == 1 else f"guests {', '.join(guests)} are"
             yield node.name, f"{subject} being migrated from {node.name}"
 
 
 def guests_stay(facts: ClusterFacts, *, accepted: Sequence[str]) -> Verdict:
-    """Is no guest being migrated, or that risk accepted by name?"""
-    return next((unmet(why) for name, why in migrating(facts) if f"{GUEST_MIGRATING}:{name}" not in accepted), MET)
+    """Check that no guest is being migrated, unless that risk is accepted for the source node."""
+    return next(
+        (unmet(reason) for name, reason in migrating(facts) if f"{GUEST_MIGRATING}:{name}" not in accepted), MET
+    )
 
 
 def two_alone(facts: ClusterFacts) -> bool:
-    """Are there two nodes and no QDevice, so that neither has quorum without the other?"""
+    """Return whether the cluster has two nodes and no QDevice, so that neither is quorate without the other."""
     members = membership(facts)
     return len(members.peers) == 2 and any(
         not votes.may_stop(facts, node=peer.name).met for peer in members.peers if peer.listed
@@ -83,9 +85,12 @@ def two_alone(facts: ClusterFacts) -> bool:
 
 
 def may_stop(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) -> Verdict:
-    """Does everybody else keep quorum without *node*? Or is it one of two, with that accepted and no watchdog armed?"""
+    """Check that the other nodes keep quorum without *node*.
+
+    A two-node cluster also passes if the loss of quorum is accepted and no watchdog is armed.
+    """
     verdict = votes.may_stop(facts, node=node)
-    if verdict.met or not two_alone(facts) or not any(one.startswith(f"{RESTART_COSTS_QUORUM}:") for one in accepted):
+    if verdict.met or not two_alone(facts) or not any(risk.startswith(f"{RESTART_COSTS_QUORUM}:") for risk in accepted):
         return verdict
     armed = cluster_health.armed_nodes(facts)
     if armed:
@@ -94,7 +99,10 @@ def may_stop(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) -> Verd
 
 
 def watchdog_lets(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) -> Verdict:
-    """Is the node's watchdog released, or HA disarmed everywhere, or the risk accepted with two links connected?"""
+    """Check that the watchdog of *node* is released, or that HA is disarmed on all nodes.
+
+    An armed watchdog also passes if that risk is accepted and at least two links are connected.
+    """
     if node not in cluster_health.armed_nodes(facts) or cluster_health.disarmed(facts).met:
         return MET
     if f"{RESTART_UNDER_WATCHDOG}:{node}" not in accepted:
@@ -106,13 +114,13 @@ def watchdog_lets(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) ->
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on.
+    """The facts on which the plan of a rolling restart depends.
 
     Attributes:
-        started: node to the boot and start tick of its corosync.
-        armed: the nodes whose watchdog stays armed: their restart has a limit of its own.
-        device: does a QDevice vote on every node? Then it has to again.
-        disarms: the node through which HA is disarmed meanwhile; empty where it is not.
+        started: the boot ID and start time of corosync, by node.
+        armed: the nodes whose watchdog stays armed. Their restart has a shorter timeout.
+        device: whether a QDevice votes on every node. If so, it must vote again after each restart.
+        disarms: the node on which the command to disarm HA runs; empty if HA is not disarmed.
     """
 
     order: tuple[str, ...]
@@ -125,7 +133,7 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class RestartCorosync(Procedure[Premise]):
-    """Restart corosync on one node after another, on all unless some are named; stop at the first that stays away."""
+    """Restart corosync on one node at a time, by default on all nodes. Stop at the first node that does not rejoin."""
 
     name: ClassVar[str] = "cluster.restart-corosync"
     reads: ClassVar[frozenset[Section]] = frozenset({Section.COROSYNC, Section.COROSYNC_START, Section.HA})
@@ -138,22 +146,20 @@ class RestartCorosync(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"restart corosync on {', '.join(self.nodes) or 'every node'}"
 
     def summary_of(self, premise: Premise) -> str:
-        """Return the same with what the plan knows."""
         return f"restart corosync on {named(premise.order, 'node')}"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield the risks; everything else that has to hold is a gate."""
+        """Yield the risks of the restart. All other preconditions are gates."""
         nodes = votes.least_risk_first(facts, self.nodes)
         yield from restart_findings(facts, nodes, disarming=self.disarm_ha)
         if self.disarm_ha:
             yield from disarmed_ha.findings(facts)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return the order, when each corosync was started, and the timers."""
+        """Return the order of the nodes, the start time of each corosync, and the timers."""
         read = cluster_health.everyone_read(facts)
         if not read.met:
             raise Refused(read.why)
@@ -173,7 +179,7 @@ class RestartCorosync(Procedure[Premise]):
         return Premise(order, started, tuple(name for name in order if name in armed), timers, device, disarms)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
-        """Return where /etc/pve is read-only meanwhile, and which nodes could self-fence."""
+        """Return where /etc/pve is temporarily read-only, and which nodes could self-fence."""
         where = "on both nodes during each restart" if two_alone(facts) else "on each node during its restart"
         lines = [f"guests keep running; /etc/pve is read-only {where}"]
         if premise.armed:
@@ -181,21 +187,21 @@ class RestartCorosync(Procedure[Premise]):
         return tuple(lines)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield one lane: one node at a time."""
+        """Yield a single lane, so that only one node restarts at a time."""
         steps = (self._restart(name, premise) for name in premise.order)
         yield Lane(disarmed_ha.around(steps, through=premise.disarms))
 
     def _restart(self, node: str, premise: Premise) -> Step:
         timers = premise.timers
-        seconds, within = timers.restart, timers.restart + timers.rejoin + timers.ha_return
+        command_timeout, timeout = timers.restart, timers.restart + timers.rejoin + timers.ha_return
         if node in premise.armed:
-            seconds = min(seconds, ARMED_COMMAND)
-            within = min(within, ARMED_LIMIT - seconds)
+            command_timeout = min(command_timeout, ARMED_COMMAND)
+            timeout = min(timeout, ARMED_LIMIT - command_timeout)
         return Step(
             id=f"restart/{node}",
             title=f"restart corosync on {node}",
             reads=self.reads,
-            # The look that found the cluster well for its time after one node is the one before the next node's turn.
+            # Reuse the poll that confirmed a stable cluster after the previous node as this node's gate.
             allow_cached_facts=node != premise.order[0],
             gate=(
                 cluster_health.all_nodes_are_members,
@@ -209,7 +215,7 @@ class RestartCorosync(Procedure[Premise]):
                 partial(watchdog_lets, node=node, accepted=self.accepted),
                 partial(guests_stay, accepted=self.accepted),
             ),
-            act=(Command(node, ("systemctl", "restart", "corosync"), timeout=seconds),),
+            act=(Command(node, ("systemctl", "restart", "corosync"), timeout=command_timeout),),
             done=(partial(cluster_health.restarted, node=node, since=premise.started[node]),),
             settled=(
                 cluster_health.all_nodes_are_members,
@@ -220,6 +226,6 @@ class RestartCorosync(Procedure[Premise]):
                 *((qdevice.votes_everywhere,) if premise.device else ()),
             ),
             steady=cluster_health.ring_ids,
-            timeout=within,
+            timeout=timeout,
             stable_for=max(_LEAST_HOLD, 2 * (timers.worst_case - timers.token)),
         )

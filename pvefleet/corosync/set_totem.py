@@ -1,7 +1,7 @@
-"""``cluster.set-totem``: settings of ``totem`` and of links changed live, with a fallback.
+"""``cluster.set-totem``: change ``totem`` and link settings live, protected by a rollback timer.
 
-corosync before 3.1.10 works out link timers before it reads a new token: those that are not written take a second
-reload.
+corosync before 3.1.10 computes the link timers before it reads the new token timeout. Link timers that are not set
+explicitly therefore need a second reload.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 
 _TOKEN = frozenset({"token", "token_coefficient"})
-"""What link timers are worked out from where they are not written."""
+"""The settings from which corosync computes link timers that are not set explicitly."""
 
 
 @dataclass(frozen=True, slots=True)
 class SetTotem(Procedure[writing.Premise]):
-    """Change settings of corosync.conf's ``totem`` section: ``key=value`` each; ``key=`` takes one out."""
+    """Change the ``totem`` section of corosync.conf. Each setting is ``key=value``, or ``key=`` to remove the key."""
 
     name: ClassVar[str] = "cluster.set-totem"
     reads: ClassVar[frozenset[Section]] = writing.READS | {Section.HEALTH}
@@ -47,45 +47,42 @@ class SetTotem(Procedure[writing.Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"set {' '.join(self.settings)} in corosync.conf"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what corosync does not check itself, and what waits for a restart."""
+        """Yield the problems that corosync does not check for, and the settings that need a restart."""
         yield from corosync_change.leftover_findings(facts)
         yield from corosync_change.version_findings(facts.cluster or "cluster", corosync_change.versions(facts))
-        found = self._plan(facts)
-        if found is not None:
-            yield from found.findings
+        plan = self._plan(facts)
+        if plan is not None:
+            yield from plan.findings
 
     def premise(self, facts: ClusterFacts) -> writing.Premise:
-        """Return the new content."""
-        found = self._plan(facts)
-        if found is None:
+        """Return the new corosync.conf content."""
+        plan = self._plan(facts)
+        if plan is None:
             raise Refused("corosync.conf could not be read from any node")
-        if found.edit is None:
+        if plan.edit is None:
             raise NothingToDo(UNCHANGED)
-        return writing.premise(facts, (found.edit,))
+        return writing.premise(facts, (plan.edit,))
 
     def lanes(self, premise: writing.Premise) -> Iterator[Lane]:
-        """Yield one lane."""
         steps = tuple(writing.steps(premise, accepted=self.accepted, guarded=False))
         edit = premise.edits[-1]
         late = links_follow_late(read(edit.revert), read(edit.text), len(premise.ids))
         yield Lane((*steps, _reload(premise, edit.version)) if late else steps)
 
     def diff(self, premise: writing.Premise) -> tuple[str, ...]:
-        """Return what changes in corosync.conf."""
         return tuple(line for edit in premise.edits for line in edit.diff)
 
     @property
     def next_command(self) -> str:
-        """Return the restart that a setting waits for."""
+        """The restart command, if a setting needs a restart."""
         return f"{PROGRAM} cluster.restart-corosync" if self._waiting else ""
 
     @property
     def afterwards(self) -> tuple[str, ...]:
-        """Return which settings wait for a restart."""
+        """A note that lists the settings that need a restart."""
         waiting = self._waiting
         if not waiting:
             return ()
@@ -93,14 +90,18 @@ class SetTotem(Procedure[writing.Premise]):
 
     @property
     def after_undo(self) -> tuple[str, ...]:
-        """Return what is to be done once it is taken back: a reload, where link timers follow one reload late."""
-        if not {one.partition("=")[0].strip() for one in self.settings} & _TOKEN:
+        """A note to reload corosync after undoing a token change, because the link timers follow one reload late."""
+        if not {setting.partition("=")[0].strip() for setting in self.settings} & _TOKEN:
             return ()
         return ("To adjust the link timers to the restored token timeout, reload on any node: corosync-cfgtool -R",)
 
     @property
     def _waiting(self) -> list[str]:
-        return [one for one in self.settings if lookup(one.partition("=")[0].strip())[0].applies is Applies.RESTART]
+        return [
+            setting
+            for setting in self.settings
+            if lookup(setting.partition("=")[0].strip())[0].applies is Applies.RESTART
+        ]
 
     def _plan(self, facts: ClusterFacts) -> TotemPlan | None:
         record, members = conf_of_record(facts), membership(facts)
@@ -117,7 +118,7 @@ class SetTotem(Procedure[writing.Premise]):
 
 
 def _reload(premise: writing.Premise, version: int) -> Step:
-    """Return the reload that changes nothing but the link timers: every member takes part, whoever asks for it."""
+    """Return the step for the second reload, which changes only the link timers. A reload affects every member."""
     timers = premise.timers
     gate = (
         cluster_health.all_nodes_are_members,

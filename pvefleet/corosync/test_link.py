@@ -1,7 +1,7 @@
-"""``cluster.test-link``: one link's packets dropped on one node for a while; another link takes over.
+"""``cluster.test-link``: temporarily drop one link's packets on one node, and verify that another link takes over.
 
-Never by the interface, which carries more than corosync: a table of nftables' own drops the link's UDP port both ways.
-What removes the table again is armed before it; neither outlives a reboot.
+The interface stays up because it carries other traffic too. Instead, a dedicated nftables table drops the link's UDP
+port in both directions. A timer that deletes the table is armed first, and neither survives a reboot.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from pvefleet.ha import disarmed_ha
 
 _UNIT = "pvefleet-test-link"
 _MARGIN = 20.0
-"""Seconds that the packets stay dropped beyond the time in which the loss shows."""
+"""Seconds for which the packets stay blocked beyond the time needed to detect the link failure."""
 _HOLD = 3.0
 _LOOK = 5.0
 
@@ -60,14 +60,14 @@ true
 
 
 def others_up(facts: ClusterFacts, *, link: int) -> Verdict:
-    """Is every link but this one connected between all nodes?"""
+    """Check that every link except *link* is connected between all nodes."""
     record = conf_of_record(facts)
-    others = [one for one in link_numbers(record.conf) if one != link] if record else []
+    others = [number for number in link_numbers(record.conf) if number != link] if record else []
     return corosync_change.links_up(facts, links=others)
 
 
 def down_at(facts: ClusterFacts, *, link: int, node: str) -> Verdict:
-    """Is the link down between this node and every other, by both ends' views, and nowhere else?"""
+    """Check that *link* is down between *node* and all other nodes, as seen from both ends, and up everywhere else."""
     for row in link_rows(facts, membership(facts)):
         if row.link != link:
             continue
@@ -78,22 +78,26 @@ def down_at(facts: ClusterFacts, *, link: int, node: str) -> Verdict:
 
 
 def dropping(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Does the table that drops the packets stand on the node?"""
-    found = corosync_change.fallbacks(facts).get(node)
-    return MET if found is not None and found.drops else unmet(f"the link test's nftables rule is not active on {node}")
+    """Check that the nftables table that drops the packets exists on *node*."""
+    state = corosync_change.fallbacks(facts).get(node)
+    return MET if state is not None and state.drops else unmet(f"the link test's nftables rule is not active on {node}")
 
 
 def lets_through(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Is the table that drops the packets gone from the node, by its own word?"""
-    found = corosync_change.fallbacks(facts).get(node)
-    if found is None:
+    """Check that *node* confirms that the nftables table that drops the packets is removed."""
+    state = corosync_change.fallbacks(facts).get(node)
+    if state is None:
         return unmet(f"could not confirm that the link test's nftables rule was removed from {node}")
-    return unmet(f"the link test's nftables rule is still dropping packets on {node}") if found.drops else MET
+    return unmet(f"the link test's nftables rule is still dropping packets on {node}") if state.drops else MET
 
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on; *disarms* is the node through which HA is disarmed meanwhile, if it is."""
+    """The facts on which the plan of a link test depends.
+
+    Attributes:
+        disarms: the node on which the command to disarm HA runs; empty if HA is not disarmed.
+    """
 
     timers: Timers
     port: int
@@ -102,7 +106,7 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class TestLink(Procedure[Premise]):
-    """Drop one link's packets on one node, see another link take over, let them through again."""
+    """Block one link on one node, verify that another link takes over, and unblock the link again."""
 
     name: ClassVar[str] = "cluster.test-link"
     reads: ClassVar[frozenset[Section]] = frozenset({Section.HA, Section.FALLBACK})
@@ -116,12 +120,11 @@ class TestLink(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"test failover by briefly blocking corosync link {self.link} on {self.node}"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what speaks against it; UsageError where there is no such node."""
-        if self.node not in {one.name for one in facts.nodes}:
+        """Yield the blockers of the test. Raise UsageError if the node does not exist."""
+        if self.node not in {node.name for node in facts.nodes}:
             raise UsageError(
                 f"{self.node} is not in the cluster" if self.node else "no node was given for the link test",
                 hint="pass --node with the cluster node on which to block the link",
@@ -136,7 +139,7 @@ class TestLink(Procedure[Premise]):
             yield from disarmed_ha.findings(facts)
         else:
             armed = corosync_change.watchdog_findings(facts, LINK_CUT_UNDER_WATCHDOG)
-            yield from (one for one in armed if one.subject == self.node)
+            yield from (finding for finding in armed if finding.subject == self.node)
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return the timers and the link's port."""
@@ -147,10 +150,10 @@ class TestLink(Procedure[Premise]):
         return Premise(timers, link_port(record.conf, self.link), disarms)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield one lane: drop, and let through again."""
+        """Yield one lane that blocks the link and then unblocks it."""
         timers, link, node = premise.timers, self.link, self.node
-        shows = timers.link_loss + _LOOK
-        seconds = math.ceil(shows + _HOLD + _MARGIN)
+        detection_seconds = timers.link_loss + _LOOK
+        seconds = math.ceil(detection_seconds + _HOLD + _MARGIN)
         port = str(premise.port)
         drop = Command(
             node,
@@ -158,7 +161,7 @@ class TestLink(Procedure[Premise]):
             15.0,
             note=f"drop UDP port {port} in both directions with an nftables table that expires after {seconds} s",
         )
-        back = Command(
+        unblock = Command(
             node, ("/bin/sh", "-c", _RESTORE, "pvefleet-test-link"), 15.0, note=f"nft delete table inet {_TABLE}"
         )
         restore = f"restore/{node}"
@@ -182,7 +185,7 @@ class TestLink(Procedure[Premise]):
                 done=(partial(dropping, node=node), partial(down_at, link=link, node=node)),
                 settled=(partial(others_up, link=link), cluster_health.all_nodes_are_members),
                 steady=cluster_health.ring_ids,
-                timeout=shows,
+                timeout=detection_seconds,
                 stable_for=_HOLD,
                 timed=True,
                 restored_by=restore,
@@ -192,7 +195,7 @@ class TestLink(Procedure[Premise]):
                 title=f"unblock corosync link {link} on {node}",
                 reads=self.reads,
                 gate=(cluster_health.everyone_read,),
-                act=(back,),
+                act=(unblock,),
                 done=(partial(lets_through, node=node), cluster_health.all_links_connected),
                 settled=(cluster_health.all_nodes_are_members,),
                 steady=cluster_health.ring_ids,

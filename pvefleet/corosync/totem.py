@@ -1,6 +1,6 @@
-"""``cluster.set-totem``: the new corosync.conf, what changes and when it takes effect, and what speaks against it.
+"""Plan ``cluster.set-totem``: the new corosync.conf, the changed settings and when they apply, and the findings.
 
-corosync itself accepts almost any timers: these are the checks that it does not make.
+corosync accepts almost any timer values. This module performs the checks that corosync lacks.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from pvefleet.findings.totem import (
 )
 
 RECOVERY_LIMIT_MS = 30_000
-"""Token plus consensus, while anything is under HA."""
+"""Limit for the sum of the token and consensus timeouts in a cluster that has HA resources."""
 _SHORTEST_MS, _SHORTEST_HOLD_MS = 30, 14
 SHORT_TOKEN_MS = 1000
 _CONSENSUS_TENTHS = 12
@@ -50,11 +50,12 @@ UNCHANGED = "all requested corosync settings already have these values"
 
 @dataclass(frozen=True, slots=True)
 class TotemPlan:
-    """What ``cluster.set-totem`` would do.
+    """The changes that ``cluster.set-totem`` would make.
 
     Attributes:
-        edit: None where nothing changes: then *conf* is the old one.
-        before, after: the effective timers; None where one in the file is no number, which is a finding.
+        edit: the edit to write; None if nothing changes, in which case ``conf`` is the old configuration.
+        before: the effective timers before the change; None if a timer is not a number, which is also a finding.
+        after: the effective timers after the change; None in the same case.
     """
 
     conf: CorosyncConf
@@ -74,26 +75,28 @@ def plan_totem(
     version: int | None = None,
     links_late: bool = True,
 ) -> TotemPlan:
-    """Return the plan that sets *settings*.
+    """Return the plan that applies *settings*.
 
-    The effective token grows with *node_count*. *version* is the new config_version, the next one unless given;
-    *links_late* says whether link timers follow the token one reload late.
+    The effective token timeout grows with *node_count*. *version* is the new config_version and defaults to the next
+    one. *links_late* is true if the link timers follow the token timeout one reload late.
     """
     links = {number for node in conf.nodes for number, _ in node.addresses}
     before = _timers(conf, node_count)
     subject = conf.cluster_name
     changed, changes = conf, []
     absent: list[Finding] = []
-    for one in settings:
-        if one.link is not None and one.link not in links:
-            message = f"corosync link {one.link} does not exist (existing links: {', '.join(map(str, sorted(links)))})"
-            absent.append(NO_SUCH_LINK.finding(f"link{one.link}", message))
+    for setting in settings:
+        if setting.link is not None and setting.link not in links:
+            message = (
+                f"corosync link {setting.link} does not exist (existing links: {', '.join(map(str, sorted(links)))})"
+            )
+            absent.append(NO_SUCH_LINK.finding(f"link{setting.link}", message))
             continue
-        section = _section_of(changed, one)
-        old = section.get(one.key.name)
-        if old != one.value:
-            changed = _with(changed, section, one)
-            changes.append(SettingChange(one.name, old, one.value, one.key.applies, one.key.unit))
+        section = _section_of(changed, setting)
+        old = section.get(setting.key.name)
+        if old != setting.value:
+            changed = _with(changed, section, setting)
+            changes.append(SettingChange(setting.name, old, setting.value, setting.key.applies, setting.key.unit))
     if not changes:
         nothing = [] if absent else [TOTEM_UNCHANGED.finding(subject, UNCHANGED)]
         return TotemPlan(conf, (*absent, *nothing), (), None, before, before)
@@ -105,12 +108,12 @@ def plan_totem(
         *judged_timers(new, subject, node_count, ha_managed),
         *_effects(new, changes, _late(new, before, after) if links_late else (), after),
     )
-    what = "set " + ", ".join(one.key for one in changes)
-    return TotemPlan(new, findings, tuple(changes), edit(what, conf, new), before, after)
+    description = "set " + ", ".join(change.key for change in changes)
+    return TotemPlan(new, findings, tuple(changes), edit(description, conf, new), before, after)
 
 
 def _section_of(conf: CorosyncConf, one: Wanted) -> Section:
-    """Return the section that a setting stands in: ``totem``, or the ``interface`` of its link."""
+    """Return the section that holds a setting: ``totem``, or the ``interface`` section of its link."""
     totem = conf.section("totem")
     return totem if one.link is None else interface_of(totem, one.link)
 
@@ -122,9 +125,9 @@ def _with(conf: CorosyncConf, section: Section, one: Wanted) -> CorosyncConf:
 
 
 def links_follow_late(old: CorosyncConf, new: CorosyncConf, node_count: int) -> bool:
-    """Will corosync run link timers after its reload that are those of the old token?
+    """Return whether corosync will still use link timers based on the old token timeout after its reload.
 
-    Every node counts here, with link 0 or without: where a reload is not needed after all, its step is done already.
+    The check also counts nodes without link 0. If the second reload turns out to be unnecessary, its step is skipped.
     """
     return any(
         _late(new, _timers(old, node_count, counted=counted), _timers(new, node_count, counted=counted))
@@ -142,7 +145,7 @@ def _timers(conf: CorosyncConf, node_count: int, *, counted: int | None = None) 
 def judged_timers(
     conf: CorosyncConf, subject: str, node_count: int, ha_managed: bool, *, one_more: bool = True
 ) -> Iterator[Finding]:
-    """Yield what :func:`timer_findings` does, or that a timer is no number, unless the text is refused anyway."""
+    """Yield :func:`timer_findings`, or a finding for a non-numeric timer unless the file is rejected anyway."""
     try:
         yield from timer_findings(conf, node_count, ha_managed, one_more=one_more)
     except ParseError as error:
@@ -153,20 +156,20 @@ def judged_timers(
 def timer_findings(
     conf: CorosyncConf, node_count: int, ha_managed: bool, *, one_more: bool = True
 ) -> Iterator[Finding]:
-    """Yield what is wrong with the timers of a configuration, or would be with *one_more* node.
+    """Yield the problems with the timers in *conf*. With *one_more*, include those that one more node would cause.
 
     Raises:
         ParseError: a timer is not a whole number.
     """
     subject = conf.cluster_name
-    now, larger = configured(conf, node_count), configured(conf, node_count + 1)
+    current, larger = configured(conf, node_count), configured(conf, node_count + 1)
     consensus = whole(conf.section("totem"), "consensus")
-    if now.consensus * 10 < now.token * _CONSENSUS_TENTHS:
+    if current.consensus * 10 < current.token * _CONSENSUS_TENTHS:
         message = (
-            f"the consensus timeout ({now.consensus} ms) is less than 1.2 times "
-            f"the effective token timeout ({now.token} ms)"
+            f"the consensus timeout ({current.consensus} ms) is less than 1.2 times "
+            f"the effective token timeout ({current.token} ms)"
         )
-        yield CONSENSUS_TOO_SHORT.finding(subject, message, [_sum(conf, now)])
+        yield CONSENSUS_TOO_SHORT.finding(subject, message, [_sum(conf, current)])
     elif one_more and larger.consensus * 10 < larger.token * _CONSENSUS_TENTHS:
         message = (
             f"with one more node, the consensus timeout ({larger.consensus} ms) "
@@ -177,25 +180,25 @@ def timer_findings(
         yield CONSENSUS_SET_BY_HAND.finding(
             subject, f"the consensus timeout is fixed at {consensus} ms and does not follow the token timeout"
         )
-    worst = now.token + now.consensus
+    worst = current.token + current.consensus
     if ha_managed and worst >= RECOVERY_LIMIT_MS:
         message = (
-            f"the token ({now.token} ms) and consensus ({now.consensus} ms) timeouts add up to {worst / 1000:g} s, "
-            "which is too long for HA"
+            f"the token ({current.token} ms) and consensus ({current.consensus} ms) timeouts add up to "
+            f"{worst / 1000:g} s, which is too long for HA"
         )
-        yield LOSS_TOO_SLOW_FOR_HA.finding(subject, message, [_sum(conf, now)])
-    refused = tuple(_refused(now))
+        yield LOSS_TOO_SLOW_FOR_HA.finding(subject, message, [_sum(conf, current)])
+    refused = tuple(_refused(current))
     if refused:
         yield TIMERS_REFUSED.finding(subject, "corosync would reject these timer values", refused)
-    elif now.token < SHORT_TOKEN_MS:
-        yield TOKEN_VERY_SHORT.finding(subject, f"the effective corosync token timeout is only {now.token} ms")
-    late = [link for link in now.links if _too_late(link, now)]
+    elif current.token < SHORT_TOKEN_MS:
+        yield TOKEN_VERY_SHORT.finding(subject, f"the effective corosync token timeout is only {current.token} ms")
+    late = [link for link in current.links if _too_late(link, current)]
     if late:
         evidence = [
             f"link {link.link}: ping timeout {link.ping_timeout} ms, ping interval {link.ping_interval} ms"
             for link in late
         ]
-        message = f"the token timeout ({now.token} ms) would expire before corosync detects a failed link"
+        message = f"the token timeout ({current.token} ms) would expire before corosync detects a failed link"
         yield LINK_LOSS_SHOWS_LATE.finding(subject, message, evidence, link=late[0].link)
 
 
@@ -218,7 +221,7 @@ def _sum(conf: CorosyncConf, now: TotemTimers) -> str:
 def _late(
     conf: CorosyncConf, before: TotemTimers | None, after: TotemTimers | None
 ) -> tuple[tuple[LinkTimers, LinkTimers], ...]:
-    """Return each link whose timers follow one reload late: what they are until then, and what they will be."""
+    """Return the interim and final timers of each link whose timers follow one reload late."""
     if before is None or after is None:
         return ()
     first = configured_links(conf, before.token)
@@ -232,11 +235,11 @@ def _effects(
     after: TotemTimers | None,
 ) -> Iterator[Finding]:
     subject = conf.cluster_name
-    waiting = [one.key for one in changes if one.applies is Applies.RESTART]
+    waiting = [change.key for change in changes if change.applies is Applies.RESTART]
     if waiting:
         message = f"the change to {', '.join(waiting)} takes effect only after corosync is restarted on every node"
         yield TOTEM_WAITS_FOR_RESTART.finding(subject, message)
-    if IDLE in {one.key for one in changes}:
+    if IDLE in {change.key for change in changes}:
         yield TOTEM_WITHOUT_EFFECT.finding(
             subject, f"the corosync setting {IDLE} has no effect with the knet transport"
         )

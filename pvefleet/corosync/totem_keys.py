@@ -1,7 +1,7 @@
-"""The ``totem`` settings that ``cluster.set-totem`` may change: what each takes, and when a change takes effect.
+"""The ``totem`` settings that ``cluster.set-totem`` may change, with their valid values and when they take effect.
 
-What is live and what waits for a restart is by corosync's source and by trial: a key that corosync reads at its start
-only is accepted by a reload without a word, or with a notice in the journal, and does nothing.
+Whether a setting applies live or needs a restart was determined from corosync's source and by testing. A reload accepts
+a key that is read only at startup, either silently or with a notice in the journal, but the key has no effect.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from pvefleet.cluster.totem import Applies
 from pvefleet.core.errors import UsageError
 
 _SHORTEST_MS = 30
-"""corosync refuses timeouts below 3 ticks of 10 ms."""
+"""corosync rejects timeouts below 3 ticks of 10 ms."""
 _LONGEST_MS = 60_000
-"""A node with HA resets itself after 60 s without quorum: nothing here may take longer."""
+"""Upper limit for all timeouts: an HA node self-fences after 60 s without quorum."""
 _LINKS = 8
 IDLE = "downcheck"
-"""The setting that only corosync's older transports look at: Proxmox VE runs on knet."""
+"""The setting that only corosync's older transports use. Proxmox VE uses knet."""
 _CRYPTO = (
     "since corosync 3.1, a reload applies this setting on all nodes and isolates any node that misses the reload. "
     "Edit /etc/pve/corosync.conf manually while all nodes are online"
@@ -31,7 +31,7 @@ _WHOLE = re.compile(r"[0-9]{1,10}")
 
 @dataclass(frozen=True, slots=True)
 class TotemKey:
-    """One setting: a number from *lowest* to *highest*, or one of the *words*."""
+    """A supported setting. Its value is a number from *lowest* to *highest*, or one of *words*."""
 
     name: str
     meaning: str
@@ -43,7 +43,7 @@ class TotemKey:
 
     @property
     def takes(self) -> str:
-        """What the setting takes, for a message."""
+        """A description of the valid values, for error messages."""
         if self.words:
             return " or ".join(self.words)
         return f"a whole number from {self.lowest} to {self.highest}{f' {self.unit}' if self.unit else ''}"
@@ -97,10 +97,10 @@ _INTERFACES = (
     TotemKey("knet_pong_count", "the number of consecutive replies after which a link is up", 1, 100),
 )
 
-KEYS: Mapping[str, TotemKey] = {one.name: one for one in _TOTEM}
-"""Settings of ``totem`` itself."""
-INTERFACE_KEYS: Mapping[str, TotemKey] = {one.name: one for one in _INTERFACES}
-"""Settings of one link: ``interface.N.KEY``."""
+KEYS: Mapping[str, TotemKey] = {key.name: key for key in _TOTEM}
+"""Settings of the ``totem`` section itself."""
+INTERFACE_KEYS: Mapping[str, TotemKey] = {key.name: key for key in _INTERFACES}
+"""Per-link settings, written as ``interface.N.KEY``."""
 
 ELSEWHERE: Mapping[str, str] = {
     "version": "the totem version is always 2",
@@ -121,12 +121,12 @@ ELSEWHERE: Mapping[str, str] = {
     "interface.N.bindnetaddr": "link addresses are defined in the nodelist. Use cluster.change-link",
     "interface.N.knet_transport": "corosync rejects a reload that changes it. Remove the link and add it again",
 }
-"""Settings that corosync knows, and why they are not changed here."""
+"""Valid corosync settings that ``cluster.set-totem`` does not change, each with the reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """One ``--set name=value``: of a link, or of ``totem`` itself; the *value* None takes the setting out."""
+    """A parsed ``--set name=value`` for a link or for ``totem`` itself. A *value* of None removes the setting."""
 
     name: str
     key: TotemKey
@@ -135,7 +135,7 @@ class Wanted:
 
 
 def parse_settings(texts: Iterable[str]) -> tuple[Wanted, ...]:
-    """Return what ``--set`` asks for: ``key=value`` each; ``key=`` takes the setting out."""
+    """Parse the ``--set`` values. Each is ``key=value``, or ``key=`` to remove the setting."""
     wanted: list[Wanted] = []
     for text in texts:
         name, equals, value = text.partition("=")
@@ -143,7 +143,7 @@ def parse_settings(texts: Iterable[str]) -> tuple[Wanted, ...]:
         if not equals or not name:
             hint = "example: --set token=5000. An empty value removes the setting: --set consensus="
             raise UsageError(f"invalid --set {text!r}: expected KEY=VALUE", hint=hint)
-        if any(one.name == name for one in wanted):
+        if any(setting.name == name for setting in wanted):
             raise UsageError(f"--set {name} is given more than once")
         key, link = lookup(name)
         if value:
@@ -155,7 +155,7 @@ def parse_settings(texts: Iterable[str]) -> tuple[Wanted, ...]:
 
 
 def lookup(name: str) -> tuple[TotemKey, int | None]:
-    """Return what is known of the setting *name*, and its link."""
+    """Return the definition of the setting *name* and its link number, which is None for a ``totem`` setting."""
     match = _INTERFACE.fullmatch(name)
     if match is None:
         if name in KEYS:
@@ -175,10 +175,10 @@ def _unknown(name: str, general: str, link: str) -> UsageError:
         return UsageError(f"cannot change {name} with --set: {ELSEWHERE[general]}")
     if general in INTERFACE_KEYS:
         return UsageError(f"{name} is a per-link setting and needs a link number", hint=f"example: interface.0.{name}")
-    names = [*KEYS, *(f"interface.{link or 'N'}.{one}" for one in INTERFACE_KEYS)]
-    near = difflib.get_close_matches(name, names, n=3, cutoff=0.6)
-    # corosync itself accepts any key without a word: a misspelt one would look set and do nothing.
-    hint = f"did you mean {' or '.join(near)}?" if near else f"supported settings: {', '.join(names)}"
+    names = [*KEYS, *(f"interface.{link or 'N'}.{key}" for key in INTERFACE_KEYS)]
+    suggestions = difflib.get_close_matches(name, names, n=3, cutoff=0.6)
+    # corosync silently accepts any key, so a misspelled one would appear to be set but have no effect.
+    hint = f"did you mean {' or '.join(suggestions)}?" if suggestions else f"supported settings: {', '.join(names)}"
     return UsageError(f"unknown or unsupported corosync setting: {name}", hint=hint)
 
 

@@ -1,4 +1,4 @@
-"""The configuration of corosync: what is written, where copies and daemons differ, the timers that follow."""
+"""Print the ``cluster.corosync`` report: the settings, drift between files and daemons, and the resulting timers."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _TIMES = (
 
 
 def print_corosync(report: CorosyncReport, console: Console) -> None:
-    """Print the configuration, the copies, what differs, the effective timers and the findings."""
+    """Print the configuration, its copies, the drift, the effective timers and the findings."""
     _print_head(report, console)
     for table in (_settings, _members, _copies, _drift, _timers, _times):
         columns, rows = table(report)
@@ -58,16 +58,16 @@ def _print_head(report: CorosyncReport, console: Console) -> None:
 
 
 def _settings(report: CorosyncReport) -> _Table:
-    return [Column("SETTING"), Column("VALUE")], [[one.key, one.value] for one in report.settings]
+    return [Column("SETTING"), Column("VALUE")], [[setting.key, setting.value] for setting in report.settings]
 
 
 def _members(report: CorosyncReport) -> _Table:
-    links = sorted({one.link for row in report.members for one in row.addresses})
+    links = sorted({entry.link for row in report.members for entry in row.addresses})
     columns = [Column("NODE"), Column("ID", right=True), Column("VOTES", right=True)]
     columns += [Column(f"LINK {link}") for link in links]
     rows: list[list[Cell]] = []
     for row in report.members:
-        addresses = {one.link: one.address for one in row.addresses}
+        addresses = {entry.link: entry.address for entry in row.addresses}
         rows.append([row.name, str(row.nodeid), str(row.votes), *(addresses.get(link, _NOTHING) for link in links)])
     return columns, rows
 
@@ -138,7 +138,7 @@ def _timers(report: CorosyncReport) -> _Table:
     rows: list[list[Cell]] = []
     for row in report.timers:
         same = row.value is None or row.configured is None or row.value == row.configured
-        differing = ", ".join(f"{one.node} {one.value}" for one in row.differing)
+        differing = ", ".join(f"{entry.node} {entry.value}" for entry in row.differing)
         rows.append(
             [
                 row.key,
@@ -158,8 +158,8 @@ def _number(value: int, unit: str) -> str:
 def _times(report: CorosyncReport) -> _Table:
     columns = [Column("EVENT"), Column("MAX TIME", right=True), Column("", gives=1, free=True)]
     rows: list[list[Cell]] = [
-        [what, f"{getattr(report.times, name):.1f} s", (meaning, "unseen")]
-        for what, name, meaning in _TIMES
+        [event, f"{getattr(report.times, name):.1f} s", (meaning, "unseen")]
+        for event, name, meaning in _TIMES
         if report.times
     ]
     return columns, rows

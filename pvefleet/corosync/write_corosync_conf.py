@@ -1,8 +1,9 @@
-"""Writing corosync.conf safely: the steps that every change of it is made of.
+"""The steps that every change of corosync.conf uses to write the file safely.
 
-A fallback stands on every node first. The edit itself holds Proxmox VE's own lock, starts from the content the plan
-rests on, and is one rename inside /etc/pve. Quorum and the write bit stay green for seconds in a cluster that the edit
-has cut: links come first, and all has to hold for longer than that, before the fallback is cancelled.
+A rollback timer is first armed on every node. The write holds Proxmox VE's own lock, verifies that the file still has
+the content on which the plan is based, and is a single rename inside /etc/pve. After an edit partitions the cluster,
+nodes still report quorum and a writable /etc/pve for several seconds. Links are therefore checked first, and all checks
+must keep passing for longer than that before the timer is cancelled.
 """
 
 from __future__ import annotations
@@ -34,13 +35,13 @@ from pvefleet.ha import disarmed_ha
 _ROOM = frozenset({Section.COROSYNC_START})
 _STEP_READS = frozenset({Section.COROSYNC, Section.HA, Section.FALLBACK})
 READS = _STEP_READS | _ROOM
-"""What a plan of such steps looks at."""
+"""The sections that are needed to plan these steps."""
 _LOOK = 5.0
-"""Seconds for looking and for cancelling, over a slow connection."""
+"""Seconds allowed for polling and for cancelling over a slow connection."""
 _SEEN = 20.0
-"""Seconds until every node has to say what was put there: one that is busy may not answer the first look in time."""
+"""Seconds for every node to report the result of a step. A busy node may miss the first poll."""
 _NODE = 1.5
-"""Seconds to arm, or to cancel on, one node over a slow connection."""
+"""Seconds allowed to arm or cancel the timer on one node over a slow connection."""
 _SLACK = 12.0
 _LOCK_TRIES = 15
 _RELOAD_TIMEOUT = 20.0
@@ -55,15 +56,15 @@ trap 'release; rm -f "$content"' EXIT
 trap 'exit 1' HUP INT TERM
 cat >"$content"
 take() {{
-  # By a process of its own, which lives on if this one is killed: a lock of ours that is not signed would keep us out.
+  # Use a separate process that survives if this one is killed: a lock without a recorded mtime could not be released.
   timeout 10 sh -c 'mkdir "$1" 2>/dev/null && stat -c %Y "$1" >"$2"' take "$lock" "$mine"
 }}
 tries={_LOCK_TRIES}
-# An earlier attempt that was killed may have left it.
+# First release a lock left behind by an earlier attempt that was killed.
 until release && take; do
   tries=$((tries - 1))
   [ "$tries" -gt 0 ] || refuse "corosync.conf is locked by another process"
-  # Proxmox VE's own way to ask whether it is left over.
+  # Request expiry of a stale lock, as Proxmox VE does.
   timeout 5 touch -d @0 "$lock" 2>/dev/null
   sleep 1
 done
@@ -83,14 +84,14 @@ timeout 30 mv -T "$record.new" "$record"
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What a change of corosync.conf rests on.
+    """The facts on which a change of corosync.conf depends.
 
     Attributes:
-        ids: corosync's ids of all members.
-        base: SHA-256 of the content that is in place.
-        edits: in order, one reload each.
-        timers: the longest of those before and after.
-        disarms: is HA disarmed meanwhile?
+        ids: the corosync node IDs of all members.
+        base: the SHA-256 digest of the current file.
+        edits: the edits in order. Each causes one reload.
+        timers: the longest timers of the configurations before and after the edits.
+        disarms: whether HA is disarmed during the change.
     """
 
     editor: str
@@ -103,65 +104,67 @@ class Premise:
 
 
 def premise(facts: ClusterFacts, edits: Sequence[ConfEdit], *, disarms: bool = False) -> Premise:
-    """Return what the plan rests on; *edits* are written in this order."""
-    record, now = conf_of_record(facts), cluster_timers(facts)
-    if record is None or now is None:
+    """Return the premise for writing *edits* in order."""
+    record, longest = conf_of_record(facts), cluster_timers(facts)
+    if record is None or longest is None:
         raise Refused("corosync.conf or the running corosync timers could not be read from any node")
     if not edits:
         raise Refused("the request does not change corosync.conf")
     for edit in edits:
-        now = outlasting(now, timers(configured(read(edit.text))))
-    # The HA manager's node comes last in that order: it is disturbed least.
+        longest = outlasting(longest, timers(configured(read(edit.text))))
+    # The CRM master is last in this order, so that it is disturbed least.
     editor = votes.least_risk_first(facts, ())[0]
     ids = tuple(peer.nodeid for peer in membership(facts).peers)
     names = tuple(node.name for node in facts.nodes)
-    return Premise(editor, names, ids, record.digest, tuple(edits), now, disarms)
+    return Premise(editor, names, ids, record.digest, tuple(edits), longest, disarms)
 
 
 def versions_seen(facts: ClusterFacts) -> tuple[int, ...]:
-    """Return every config_version that a node has in a file or runs."""
-    found = []
+    """Return every config_version that any node has in a file or at runtime."""
+    versions = []
     for node in facts.responding_nodes:
         for copy in (node.conf_running_file.value, node.conf_cluster_file.value):
             if copy is not None:
-                found.append(copy.conf.config_version)
+                versions.append(copy.conf.config_version)
         running = node.cmap.value.int("totem.config_version") if node.cmap.value else None
         if running is not None:
-            found.append(running)
-    return tuple(found)
+            versions.append(running)
+    return tuple(versions)
 
 
 def digest(text: str) -> str:
-    """Return the SHA-256 of a content, in hex."""
+    """Return the SHA-256 digest of *text* in hexadecimal."""
     return hashlib.sha256(text.encode()).hexdigest()
 
 
 def steps(premise: Premise, *, accepted: tuple[str, ...], guarded: bool) -> Iterator[Step]:
-    """Yield the steps of all edits: stage, arm, write, cancel, each.
+    """Yield four steps for each edit: stage, arm, write and cancel.
 
-    *guarded* are changes that could cost quorum: no watchdog may be armed then, unless that is *accepted*.
+    Set *guarded* for a change that could cost quorum. No watchdog may be armed then, unless that risk is *accepted*.
     """
     edits, base = premise.edits, premise.base
-    # Taken back in turn, the last edit comes first: its old content has the next version.
-    back = [with_version(read(one.revert), edits[-1].version + len(edits) - at) for at, one in enumerate(edits)]
-    for at, edit in enumerate(edits):
-        later = tuple(digest(one.text) for one in edits[at:])
+    # An undo reverts the edits in reverse order, so the old content of the last edit gets the next version.
+    undo_confs = [
+        with_version(read(edit.revert), edits[-1].version + len(edits) - index) for index, edit in enumerate(edits)
+    ]
+    for index, edit in enumerate(edits):
+        later = tuple(digest(pending.text) for pending in edits[index:])
         replaceable = [later[0]]
-        if at + 1 < len(edits):
-            replaceable += [digest(serialise(back[at + 1])), digest(edits[at + 1].revert)]
-        yield from _Edit(premise, edit, base, later, back[at], tuple(replaceable), accepted, guarded).steps()
+        if index + 1 < len(edits):
+            replaceable += [digest(serialise(undo_confs[index + 1])), digest(edits[index + 1].revert)]
+        yield from _Edit(premise, edit, base, later, undo_confs[index], tuple(replaceable), accepted, guarded).steps()
         base = later[0]
 
 
 @dataclass(frozen=True, slots=True)
 class _Edit:
-    """One edit among others, with contents by their SHA-256.
+    """The steps of one edit in a series. File contents are identified by their SHA-256 digests.
 
     Attributes:
-        base: what it replaces.
-        later: what it writes, and what the edits after it write.
-        back: the configuration that takes it back.
-        replaceable: what that may replace: its own content, or what is there once the next edit was taken back.
+        base: the content that this edit replaces.
+        later: the contents that this edit and the following edits write.
+        back: the configuration that undoes this edit.
+        replaceable: the contents that the undo may replace: this edit's own, or the result of undoing the next edit.
     """
 
     premise: Premise
@@ -175,32 +178,37 @@ class _Edit:
 
     @property
     def proving(self) -> float:
-        """Seconds from the rename until links, members and versions are well."""
+        """Seconds from the rename until links, membership and versions must be healthy."""
         return self.premise.timers.reload + self.premise.timers.link_return + _LOOK
 
     def steps(self) -> Iterator[Step]:
-        version, nodes, seconds = self.edit.version, self.premise.nodes, self.premise.timers
-        # A link that is down for a moment, as on a busy node, is no reason to stop.
-        patience = seconds.link_return
-        # From before the rename until the fallback is cancelled everywhere.
-        needed = math.ceil(self.proving + seconds.cut_shows + patience + _LOOK + _NODE * len(nodes))
-        # For setting the fallback anew on every node, before the old time comes.
-        again = _SLACK + _NODE * len(nodes)
+        version, nodes, cluster_times = self.edit.version, self.premise.nodes, self.premise.timers
+        # Tolerate a link that is briefly down, as can happen on a busy node.
+        gate_timeout = cluster_times.link_return
+        # The time from just before the rename until the timer is cancelled on all nodes.
+        needed = math.ceil(self.proving + cluster_times.cut_shows + gate_timeout + _LOOK + _NODE * len(nodes))
+        # The time needed to re-arm the timer on every node before the previous deadline.
+        rearm_seconds = _SLACK + _NODE * len(nodes)
         links = link_numbers(read(self.edit.text))
         connections = len(links) * (len(self.premise.ids) - 1)
-        calm = self._calm(links)
-        arm = tuple(fallback.arm(name, needed + math.ceil(again)) for name in nodes)
-        # What was begun has to be waited for, and the fallback set anew after that.
-        left = again + _LOOK + self.proving
+        preconditions = self._calm(links)
+        arm = tuple(fallback.arm(name, needed + math.ceil(rearm_seconds)) for name in nodes)
+        # Leave time to wait for a write that was already started, and to re-arm the timer afterwards.
+        min_remaining = rearm_seconds + _LOOK + self.proving
         yield self._step(
             "stage",
             title=f"stage corosync.conf version {version} on all nodes: {self.edit.what}",
-            # All that the edit will ask for: a cluster that is not well is refused before anything is put anywhere.
+            # Include the gates of the write, so that an unhealthy cluster is refused before anything is staged.
             gate_reads=_ROOM,
-            gate=(cluster_health.everyone_read, corosync_change.idle, corosync_change.everyone_has_room, *calm),
-            # Before the first edit nothing is lost by a refusal; between two the cluster is half-way.
-            patience=0.0 if self.base == self.premise.base else patience,
-            # A stale lock is waited for here, because the fallback would fire during a wait before the write.
+            gate=(
+                cluster_health.everyone_read,
+                corosync_change.idle,
+                corosync_change.everyone_has_room,
+                *preconditions,
+            ),
+            # Refusing is harmless before the first edit. Between two edits, it would leave the change half done.
+            patience=0.0 if self.base == self.premise.base else gate_timeout,
+            # Wait for a stale lock here, because the rollback timer would fire during a wait before the write.
             cfs_locks=(COROSYNC_CONF,),
             apart=True,
             act=tuple(fallback.stage(name, self.edit, self.premise.ids, connections) for name in nodes),
@@ -211,11 +219,11 @@ class _Edit:
         yield self._step(
             "arm",
             title=f"arm the rollback timer for corosync.conf version {version} on all nodes",
-            gate=(corosync_change.accepted, *calm),
-            patience=patience,
+            gate=(corosync_change.accepted, *preconditions),
+            patience=gate_timeout,
             apart=True,
             act=arm,
-            done=(partial(corosync_change.armed_or_written, version=version, seconds=left, later=self.later),),
+            done=(partial(corosync_change.armed_or_written, version=version, seconds=min_remaining, later=self.later),),
             within=_SEEN,
             until=f"cancel/{version}",
         )
@@ -225,14 +233,14 @@ class _Edit:
             gate_reads=_ROOM,
             gate=(
                 corosync_change.everyone_has_room,
-                *calm,
-                partial(corosync_change.armed, version=version, seconds=again),
+                *preconditions,
+                partial(corosync_change.armed, version=version, seconds=rearm_seconds),
             ),
-            patience=patience,
-            # Set anew right before: however long ago that was done, the edit has all of its time.
+            patience=gate_timeout,
+            # Re-arm just before the write, so that the edit gets its full time however long ago the timer was armed.
             act=(*arm, self._write(self.edit.text, version, (self.base,), needed)),
             done=(partial(corosync_change.written, digests=self.later),),
-            # Links first: they show it before anything else where the change has cut somebody.
+            # Check the links first: they are the earliest sign that the change has isolated a node.
             settled=(
                 partial(corosync_change.links_up, links=links),
                 partial(corosync_change.runs_version, version=version),
@@ -242,11 +250,14 @@ class _Edit:
             ),
             steady=cluster_health.ring_ids,
             within=self.proving,
-            hold=seconds.cut_shows,
+            hold=cluster_times.cut_shows,
             undo=self._unwrite(),
-            # The fallback is postponed only while it is not due and the edit has cut no node off.
+            # Postpone the rollback only while it is not due and the edit has not isolated a node.
             remedy=self._reload_again(
-                version, digest(self.edit.text), arm, partial(corosync_change.armed, version=version, seconds=again)
+                version,
+                digest(self.edit.text),
+                arm,
+                partial(corosync_change.armed, version=version, seconds=rearm_seconds),
             ),
         )
         yield self._step(
@@ -259,7 +270,7 @@ class _Edit:
                 _links_of_record,
                 corosync_change.idle,
             ),
-            patience=patience,
+            patience=gate_timeout,
             apart=True,
             act=tuple(fallback.cancel(name) for name in nodes),
             done=(corosync_change.gone,),
@@ -268,14 +279,14 @@ class _Edit:
 
     def _unwrite(self) -> Step:
         text, version = serialise(self.back), self.back.config_version
-        # What was there before, or what the fallback has put back, is as good.
-        same = (self.base, digest(self.edit.revert), digest(text))
+        # The original content, or the content that the rollback timer restored, also counts as undone.
+        equivalent = (self.base, digest(self.edit.revert), digest(text))
         return self._step(
             "unwrite",
             title=f"restore the previous corosync.conf as version {version}",
             gate=(cluster_health.everyone_read, corosync_change.everyone_writes, corosync_change.idle),
             act=(self._write(text, version, self.replaceable, 0),),
-            done=(partial(corosync_change.written, digests=same),),
+            done=(partial(corosync_change.written, digests=equivalent),),
             settled=(
                 partial(corosync_change.links_up, links=link_numbers(self.back)),
                 cluster_health.all_nodes_are_members,
@@ -305,14 +316,14 @@ class _Edit:
         return Step(id=f"{kind}/{self.edit.version}", reads=_STEP_READS, **fields)  # type: ignore[arg-type]
 
     def _write(self, text: str, version: int, replaceable: tuple[str, ...], needed: int) -> Command:
-        """Return the command that writes; the fallback must leave so many seconds, 0 where none is set."""
+        """Return the command that writes *text*. The timer must have *needed* seconds left; 0 if none is armed."""
         argv = ("/bin/sh", "-c", _WRITE, "pvefleet-write", " ".join(replaceable), str(needed))
         note = f"lock corosync.conf; write /etc/pve/corosync.conf.new (version {version}); mv it to corosync.conf"
         return Command(self.premise.editor, argv, 60.0, text.encode(), note, may_refuse=True)
 
     def _calm(self, links: tuple[int, ...]) -> tuple[Check, ...]:
-        """Return what must hold right before anything changes; *links* are those that there will be."""
-        staying = tuple(one for one in link_numbers(self.back) if one in links)
+        """Return the gates that must pass just before any change. *links* are the links after the edit."""
+        staying = tuple(link for link in link_numbers(self.back) if link in links)
         checks: tuple[Check, ...] = (
             cluster_health.all_nodes_are_members,
             cluster_health.one_config,
@@ -336,11 +347,11 @@ def reload_command(node: str) -> Command:
 def _reload_was_missed(facts: ClusterFacts, *, version: int) -> Verdict:
     """Check that a node is seen to run a configuration older than *version*."""
     running = (node.cmap.value.int("totem.config_version") for node in facts.responding_nodes if node.cmap.value)
-    missed = any(found is not None and found < version for found in running)
+    missed = any(running_version is not None and running_version < version for running_version in running)
     return MET if missed else unmet(f"no node reports a corosync config version older than {version}")
 
 
 def _links_of_record(facts: ClusterFacts) -> Verdict:
-    """Are all the links connected of the configuration that is in place, whichever of the two that is?"""
+    """Check that all links of the current configuration are connected, whether that is the old or the new one."""
     record = conf_of_record(facts)
     return corosync_change.links_up(facts, links=link_numbers(record.conf) if record else ())
