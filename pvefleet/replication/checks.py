@@ -1,4 +1,4 @@
-"""The reports of the replication commands, and what the cluster's own reports take of them: pure functions."""
+"""Build the reports of the replication commands, and the replication parts of the cluster reports. No I/O."""
 
 from __future__ import annotations
 
@@ -56,16 +56,16 @@ from pvefleet.replication.replication_rows import job_rows, understood
 from pvefleet.replication.schedule_words import meaning, traps
 
 _SHOWN = frozenset({JOB_BEING_REMOVED, JOB_DISABLED, JOB_NOT_REMOVABLE})
-"""What the list of jobs itself shows."""
+"""Findings that ``replication.list`` omits because its table already shows the same information."""
 _CONSEQUENCES = frozenset({REPLICATION_WAITS_FOR_NODE, REPLICATION_UNSEEN})
 _GROUND = ("NOD", "QUO", "COR", "PMX", "CLK", "CLU")
-"""Areas of the cluster's own findings that replication rests on."""
+"""Code prefixes of the cluster findings that affect replication."""
 SHOWN_LINES = 6
-"""Lines of each log where all are shown."""
+"""The number of lines shown per log when the logs of all jobs are printed."""
 
 
 def replication_summary(facts: ClusterFacts, members: Membership) -> ReplicationSummary:
-    """Return replication in a line, for ``cluster.status``."""
+    """Return the one-line replication summary for ``cluster.status``."""
     view = replication_view(facts, members)
     return _summary(view, job_rows(view))
 
@@ -73,18 +73,19 @@ def replication_summary(facts: ClusterFacts, members: Membership) -> Replication
 def replication_findings(
     facts: ClusterFacts, members: Membership, *, rpo_seconds: float | None = None
 ) -> tuple[Finding, ...]:
-    """Return the findings of this area, for ``cluster.status`` and ``cluster.check``.
+    """Return the replication findings for ``cluster.status`` and ``cluster.check``.
 
-    What only follows from a node or pmxcfs being down is left out: there, that is the finding. So is what rests on
-    sections that were not read: guests' configurations (volumes in the way, guests without a copy) and HA (nodes that
-    HA may choose in vain). *rpo_seconds* is how old a copy may be; without, that is not judged.
+    Consequences of a node or pmxcfs being down are omitted, because those reports show the cause. So are findings that
+    need sections that were not read: guest configurations (blocking volumes, guests without a replica) and HA (nodes
+    that HA may choose but where the guest cannot start). *rpo_seconds* is the maximum age of a replica; if it is None,
+    the age is not checked.
     """
     view = replication_view(facts, members)
-    found = _findings(facts, members, view, job_rows(view), rpo_seconds)
+    findings = _findings(facts, members, view, job_rows(view), rpo_seconds)
     explained = set(_CONSEQUENCES)
     if all(node.replication.jobs.kind is ProblemKind.SKIPPED for node in facts.responding_nodes if node.replication):
         explained.add(JOBS_UNSEEN)
-    return tuple(one for one in found if one.code not in explained)
+    return tuple(finding for finding in findings if finding.code not in explained)
 
 
 def replication_report(
@@ -95,10 +96,10 @@ def replication_report(
     rpo_seconds: float | None = None,
     problems: bool = False,
 ) -> ReplicationReport:
-    """Return the report of ``replication.status``, which is about all jobs unless a selector or nodes narrow it.
+    """Build the ``replication.status`` report, for all jobs unless *selector* or the nodes in *on* restrict it.
 
-    *facts* hold REPLICATION; GUEST_CONFIGS and HA add to the findings. With *problems* the rows of jobs that are well
-    are left out; the findings and the exit code are the same.
+    *facts* must include REPLICATION; GUEST_CONFIGS and HA enable further findings. *problems* omits the rows of healthy
+    jobs, without changing the findings or the exit code.
     """
     members = membership(facts)
     view = replication_view(facts, members)
@@ -106,8 +107,8 @@ def replication_report(
     findings = _ground(facts, members)
     if selector is not None and (selector.text != EVERYBODY or on):
         chosen = choose(facts, selector, on)
-        findings += [one for one in chosen.findings if one.code == GUESTS_LEFT_OUT_UNKNOWN]
-        # Where no node could say which guests there are, every job is shown: none would look like no replication.
+        findings += [finding for finding in chosen.findings if finding.code == GUESTS_LEFT_OUT_UNKNOWN]
+        # If no node could list the guests, show every job: an empty table would suggest that nothing is replicated.
         if chosen.inventory.known or chosen.inventory.guests:
             wanted = {guest.vmid for guest in chosen.guests}
             jobs = tuple(job for job in view.jobs if job.guest in wanted)
@@ -123,11 +124,11 @@ def replication_report(
 
 
 def replication_list(facts: ClusterFacts) -> ReplicationListReport:
-    """Return the report of ``replication.list``: the jobs as configured, and what is wrong with that alone."""
+    """Build the ``replication.list`` report: the configured jobs, and problems with their configuration."""
     members = membership(facts)
     view = replication_view(facts, members)
-    found = [*file_findings(facts, members, view), *configuration_findings(view)]
-    findings = [*unread_nodes(facts, members), *(one for one in found if one.code not in _SHOWN)]
+    config_findings = [*file_findings(facts, members, view), *configuration_findings(view)]
+    findings = [*unread_nodes(facts, members), *(finding for finding in config_findings if finding.code not in _SHOWN)]
     jobs = []
     for job in view.jobs:
         schedule = understood(schedule_of(job))
@@ -153,11 +154,11 @@ def replication_list(facts: ClusterFacts) -> ReplicationListReport:
 
 
 def log_owner(facts: ClusterFacts, job: str) -> str | None:
-    """Return the node that runs *job*; None where nobody does, or no guest list was read."""
+    """Return the node that runs *job*; None if no node does, or if the guest list could not be read."""
     view = replication_view(facts, membership(facts))
-    known = {one.id: one for one in view.jobs}
-    kept = {name for owner in view.owners.values() for name in owner.logs or {}}
-    if job not in known and job not in kept:
+    known = {configured.id: configured for configured in view.jobs}
+    logged = {name for owner in view.owners.values() for name in owner.logs or {}}
+    if job not in known and job not in logged:
         require_read(facts, "replication.jobs")
         names = ", ".join(sorted(known)[:12]) or "none"
         raise UsageError(f"replication job {job!r} does not exist", hint=f"existing jobs: {names}")
@@ -166,22 +167,26 @@ def log_owner(facts: ClusterFacts, job: str) -> str | None:
 
 
 def replication_log(facts: ClusterFacts, *, job: str = "", whole: Sequence[str] | None = None) -> ReplicationLogReport:
-    """Return the report of ``replication.log``: the last lines of every job's log, or of *job* alone.
+    """Build the ``replication.log`` report: the last lines of every job's log, or only the log of *job*.
 
-    *whole* is the whole of that job's log, where it was read.
+    *whole* is the complete log of that job, if it was read.
     """
     view = replication_view(facts, membership(facts))
-    names = [one.id for one in view.jobs]
+    names = [configured.id for configured in view.jobs]
     if view.file is None:
         names = sorted({name for owner in view.owners.values() for name in owner.logs or {}})
     if job:
         log_owner(facts, job)
         names = [job]
     logs = tuple(_log(view, name, whole, one=bool(job)) for name in names)
-    unseen = job and logs[0].end is LogEnd.NOT_SEEN
+    log_unknown = job and logs[0].end is LogEnd.NOT_SEEN
     unread = tuple(dict.fromkeys(timeout_findings(facts, ())))
     code = (
-        ExitCode.NO_NODE_READ if not facts.responding_nodes or unseen else ExitCode.WARNING if unread else ExitCode.OK
+        ExitCode.NO_NODE_READ
+        if not facts.responding_nodes or log_unknown
+        else ExitCode.WARNING
+        if unread
+        else ExitCode.OK
     )
     return ReplicationLogReport(cluster_name(facts), facts.taken_at, facts.here, logs, code, unread)
 
@@ -197,8 +202,8 @@ def _log(view: ReplicationView, job: str, whole: Sequence[str] | None, *, one: b
         stale = [holder.name for holder in holders if holder.name != node]
         older = f"; the log of an older run is on {', '.join(stale)}" if stale else ""
         return LogRow(job, node, LogEnd.NOT_SEEN, (), False, (note or f"{node} could not be read") + older)
-    kept = owner.logs.get(job, ())
-    lines = tuple(whole) if whole is not None else kept
+    cached_lines = owner.logs.get(job, ())
+    lines = tuple(whole) if whole is not None else cached_lines
     if not lines:
         return LogRow(job, node, LogEnd.NONE, (), True, note or f"no run has been logged on {node}")
     failed = ended_with_error(lines)
@@ -208,14 +213,14 @@ def _log(view: ReplicationView, job: str, whole: Sequence[str] | None, *, one: b
 
 
 def _ground(facts: ClusterFacts, members: Membership) -> list[Finding]:
-    """Return those findings about nodes, quorum and clocks without which replication's own cannot be understood."""
-    found = [
+    """Return the findings about nodes, quorum and clocks that are needed to understand the replication findings."""
+    findings = [
         *quorum_findings(facts, members),
         *unread_nodes(facts, members),
         *corosync_findings(facts),
         *node_findings(facts),
     ]
-    return [one for one in found if one.code.startswith(_GROUND)]
+    return [finding for finding in findings if finding.code.startswith(_GROUND)]
 
 
 def _findings(

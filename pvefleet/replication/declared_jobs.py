@@ -1,7 +1,7 @@
-"""Replication jobs as a file asks for them, and what has to be done to the cluster's own until they are so.
+"""Replication jobs declared in a file, and the changes that make the cluster's jobs match them.
 
-A file says on which nodes a guest has its disks, not from where to where: so it still holds after a migration, which
-turns the guest's job round.
+The file lists the nodes that hold a guest's disks, not a source and a target. It therefore stays valid after a
+migration, which reverses the direction of the guest's job.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from pvefleet.guests.selector import Lookup, parse
 
 @dataclass(frozen=True, slots=True)
 class Declaration:
-    """One entry of a file.
+    """One ``[[copies]]`` entry of the file.
 
     Attributes:
-        guests: a selector, as ``--guests`` takes it.
-        nodes: those that have the guests' disks: a copy goes to each but the one that the guest is on.
-        comments: does the entry say what the comment is? Else it stays as it is.
+        guests: a guest selector, as for ``--guests``.
+        nodes: the nodes that hold the guests' disks. Each gets a replica, except the node that the guest is on.
+        comments: whether the entry sets the comment. If it does not, the existing comment is kept.
     """
 
     guests: str
@@ -39,7 +39,7 @@ class Declaration:
 
 @dataclass(frozen=True, slots=True)
 class Changed:
-    """A job that is to be changed."""
+    """An existing job whose settings must change."""
 
     id: str
     source: str
@@ -49,34 +49,34 @@ class Changed:
 
     @property
     def place(self) -> JobPlace:
-        """Where it runs."""
+        """The job's ID, source and target."""
         return JobPlace(self.id, self.source, self.target)
 
     @property
     def enables(self) -> bool:
-        """Will it run again?"""
+        """Whether the change enables a disabled job."""
         return self.before.disabled and not self.after.disabled
 
 
 def difference(
     facts: ClusterFacts, view: ReplicationView, entries: Sequence[Declaration]
 ) -> tuple[dict[JobPlace, JobSettings], list[Changed], list[ReplicationJob]]:
-    """Return the jobs to make, with their settings, those to change, and those that no entry asks for.
+    """Return the jobs to create with their settings, the jobs to change, and the jobs that no entry declares.
 
-    *view* is what a node with quorum has. *facts* hold GUEST_CONFIGS, and GUESTS where a selector goes by state. An
-    error where two entries ask for the same copy, it is not known which guests are meant, or a job that is asked for
-    is just being removed.
+    *view* must come from a quorate node. *facts* must include GUEST_CONFIGS, and GUESTS if a selector uses the guest
+    state. Raise an error if two entries declare the same replica, if a selector cannot be evaluated, or if a declared
+    job is being removed.
     """
     wanted = _wanted(facts, view, entries)
-    there = {(job.guest, copies_to(view, job)): job for job in view.jobs}
+    existing = {(job.guest, copies_to(view, job)): job for job in view.jobs}
     taken = {job.id for job in view.jobs}
-    made = {}
+    to_create = {}
     changed = []
     for (guest, target), (source, entry) in sorted(wanted.items()):
-        job = there.get((guest, target))
+        job = existing.get((guest, target))
         if job is None:
             place = JobPlace(free_id(taken, guest), source, target)
-            made[place] = entry.settings
+            to_create[place] = entry.settings
             taken.add(place.job)
             continue
         if job.remove_job:
@@ -86,21 +86,21 @@ def difference(
         after = entry.settings if entry.comments else replace(entry.settings, comment=before.comment)
         if after != before:
             changed.append(Changed(job.id, source, target, before, after))
-    others = [job for key, job in there.items() if key not in wanted and not job.remove_job]
-    return made, changed, others
+    undeclared = [job for key, job in existing.items() if key not in wanted and not job.remove_job]
+    return to_create, changed, undeclared
 
 
 def _wanted(
     facts: ClusterFacts, view: ReplicationView, entries: Sequence[Declaration]
 ) -> dict[tuple[int, str], tuple[str, Declaration]]:
-    """Return each copy that is asked for, by guest and node, with the node that the guest is on."""
-    everybody = Lookup(universe(facts, guest_inventory(facts)))
-    found: dict[tuple[int, str], tuple[str, Declaration]] = {}
+    """Return the source node and the entry of each declared replica, by guest and target node."""
+    lookup = Lookup(universe(facts, guest_inventory(facts)))
+    replicas: dict[tuple[int, str], tuple[str, Declaration]] = {}
     for entry in entries:
         unknown = [node for node in entry.nodes if view.nodes is not None and node not in view.nodes]
         if unknown:
             raise UsageError(f"{unknown[0]} is not a cluster node", hint=hint_at(unknown[0], view.nodes or ()))
-        selection = everybody.select(parse(entry.guests))
+        selection = lookup.select(parse(entry.guests))
         if selection.unsure:
             vmid, term = selection.unsure[0]
             raise Refused(
@@ -109,8 +109,8 @@ def _wanted(
         for vmid in selection.vmids:
             source = view.node_of(vmid)
             for node in entry.nodes:
-                if (vmid, node) in found:
+                if (vmid, node) in replicas:
                     raise UsageError(f"the file declares a replica of guest {vmid} on {node} twice")
                 if node != source:
-                    found[vmid, node] = source, entry
-    return found
+                    replicas[vmid, node] = source, entry
+    return replicas

@@ -1,4 +1,4 @@
-"""A run of a replication job that was asked for: can it begin, has it ended, and how. By the state its node keeps."""
+"""Findings and gates for a requested replication run, based on the job state that its source node records."""
 
 from __future__ import annotations
 
@@ -20,35 +20,35 @@ from pvefleet.replication.replication_rows import cannot_run
 
 _DAY = 86400.0
 _PASSES = 600.0
-"""Seconds for the scheduler's next passes: one a minute, and none while another job runs."""
+"""Seconds allowed for the scheduler to start the job. It checks once a minute, but not while another job runs."""
 _SLOWER = 10
-"""A run may take so many times longer than the last one."""
+"""The factor by which a run may take longer than the previous one."""
 
 
 def would_not_run(view: ReplicationView, job: ReplicationJob, owner: str) -> Iterator[Finding]:
-    """Yield why the scheduler would pass over a job, however it is asked."""
+    """Yield a finding if the scheduler would skip *job* even when it is requested explicitly."""
     node = view.owners.get(owner)
     if job.remove_job:
-        because = "the job is being removed"
+        cause = "the job is being removed"
     elif job.disabled:
-        because = f"the job is disabled; enable it with {PROGRAM} replication.enable {job.id}"
-    elif stuck := cannot_run(view, job, owner):
-        because = stuck
+        cause = f"the job is disabled; enable it with {PROGRAM} replication.enable {job.id}"
+    elif config_problem := cannot_run(view, job, owner):
+        cause = config_problem
     elif node is None or node.states is None:
-        because = f"the replication state of source node {owner} could not be read"
+        cause = f"the replication state of source node {owner} could not be read"
     elif node.quorate is None:
-        because = f"it is unknown whether source node {owner} is quorate"
+        cause = f"it is unknown whether source node {owner} is quorate"
     elif not node.quorate:
-        because = f"source node {owner} is not quorate"
+        cause = f"source node {owner} is not quorate"
     elif copies_to(view, job) not in (node.members or ()):
-        because = f"target node {copies_to(view, job)} is offline"
+        cause = f"target node {copies_to(view, job)} is offline"
     else:
         return
-    yield JOB_WOULD_NOT_RUN.finding(job.id, f"replication job {job.id} cannot run: {because}")
+    yield JOB_WOULD_NOT_RUN.finding(job.id, f"replication job {job.id} cannot run: {cause}")
 
 
 def last_begun(view: ReplicationView, place: JobPlace) -> tuple[int, bool]:
-    """Return when the job's last run began, in seconds since the epoch, and whether it still goes on; 0 without one."""
+    """Return the start of the job's last run as a Unix timestamp (0 if it never ran), and whether it still runs."""
     owner = view.owners.get(place.owner)
     state = _state(owner, place)
     running = bool(owner and owner.running and place.key in owner.running)
@@ -56,16 +56,16 @@ def last_begun(view: ReplicationView, place: JobPlace) -> tuple[int, bool]:
 
 
 def patience(view: ReplicationView, place: JobPlace) -> float:
-    """Return how many seconds a run may take until it has succeeded. The first one sends everything."""
+    """Return the timeout in seconds for a successful run. The first run gets longer because it sends all data."""
     owner = view.owners.get(place.owner)
     state = _state(owner, place)
     if owner is None or state is None or not state.last_sync:
         return _DAY
-    return _PASSES + _SLOWER * sum(one.duration or 0.0 for one in (owner.states or {}).values())
+    return _PASSES + _SLOWER * sum(job_state.duration or 0.0 for job_state in (owner.states or {}).values())
 
 
 def has_ended(facts: ClusterFacts, *, place: JobPlace, begun: int) -> Verdict:
-    """Is the run that began then over, whatever came of it?"""
+    """Check that the run that started at *begun* has ended, whether or not it succeeded."""
     owner = _owner(facts, place)
     if owner is None or owner.states is None or owner.running is None:
         return unmet(f"the replication state of {place.owner} could not be read")
@@ -76,7 +76,7 @@ def has_ended(facts: ClusterFacts, *, place: JobPlace, begun: int) -> Verdict:
 
 
 def has_copied(facts: ClusterFacts, *, place: JobPlace, since: int) -> Verdict:
-    """Has a run succeeded that began later than *since*? One that has failed ends the waiting."""
+    """Check that a run that started after *since* has succeeded. Fail permanently if that run failed."""
     owner = _owner(facts, place)
     if owner is None or owner.states is None:
         return unmet(f"the replication state of {place.owner} could not be read")
@@ -94,7 +94,7 @@ def has_copied(facts: ClusterFacts, *, place: JobPlace, since: int) -> Verdict:
 
 
 def _since(owner: Owner, begun: float) -> str:
-    """Return for how long something has run: a clock that was set back may be behind its beginning."""
+    """Return the time since *begun* as text. It is never negative, even if the clock was set back."""
     return span(max(0.0, owner.clock - begun))
 
 

@@ -1,4 +1,4 @@
-"""The schedule that a job is to have: when it comes, by the zone of the node that runs it, and what is odd about it."""
+"""Validate a job's new schedule, and report its pitfalls and its next runs in the source node's time zone."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _SHOWN_RUNS = 3
 
 
 def read_schedule(text: str) -> Schedule:
-    """Return a calendar event as Proxmox VE reads it. Where it refuses that, the error says what was probably meant."""
+    """Parse a calendar event as Proxmox VE does. If it is invalid, raise UsageError with a suggested correction."""
     try:
         return parse(text)
     except ScheduleError as error:
@@ -29,7 +29,7 @@ def read_schedule(text: str) -> Schedule:
 
 
 def plain_schedule(text: str, *, now: int) -> str:
-    """Return a calendar event as it goes into a job. An error where Proxmox VE would refuse it, or it never comes."""
+    """Return the calendar event to store in a job. Raise UsageError if it is invalid or has no future runs."""
     schedule = read_schedule(text)
     if schedule.next_after(now, UTC) is None:
         hint = f"test a schedule: {PROGRAM} replication.explain-schedule SCHEDULE"
@@ -38,12 +38,12 @@ def plain_schedule(text: str, *, now: int) -> str:
 
 
 def schedule_findings(view: ReplicationView, job: str, node: str, text: str) -> Iterator[Finding]:
-    """Yield what the schedule *text* of a job means other than it seems to, and when its next runs are on *node*."""
-    schedule, odd = _read(text)
+    """Yield the pitfalls of a job's schedule *text*, and its next runs on *node*."""
+    schedule, pitfalls = _read(text)
     owner = view.owners.get(node)
-    if odd:
+    if pitfalls:
         message = f"the schedule {text} of replication job {job} may not run when you expect"
-        yield SCHEDULE_MISLEADING.finding(job, message, odd, schedule=text)
+        yield SCHEDULE_MISLEADING.finding(job, message, pitfalls, schedule=text)
     zone = owner.zone if owner else None
     if owner is None or (zone is None and not schedule.utc):
         return
@@ -55,13 +55,13 @@ def schedule_findings(view: ReplicationView, job: str, node: str, text: str) -> 
 
 @lru_cache(maxsize=256)
 def _read(text: str) -> tuple[Schedule, tuple[str, ...]]:
-    """Return a schedule and what is odd about it: thousands of jobs have the same."""
+    """Return the parsed schedule and its pitfalls. Cached, because thousands of jobs can share a schedule."""
     schedule = parse(text)
     return schedule, tuple(traps(schedule))
 
 
 @lru_cache(maxsize=256)
 def _runs(schedule: Schedule, now: int, zone: tzinfo) -> tuple[str, ...]:
-    shown = UTC if schedule.utc else zone
+    display_zone = UTC if schedule.utc else zone
     runs = schedule.runs(now, zone, _SHOWN_RUNS)
-    return tuple(datetime.fromtimestamp(run, shown).strftime("%a %Y-%m-%d %H:%M") for run in runs)
+    return tuple(datetime.fromtimestamp(run, display_zone).strftime("%a %Y-%m-%d %H:%M") for run in runs)

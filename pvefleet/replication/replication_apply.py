@@ -1,4 +1,4 @@
-"""``replication.apply``: the cluster's replication jobs made as a file asks for. A second run finds nothing to do."""
+"""``replication.apply``: make the cluster's replication jobs match a file. The command is idempotent."""
 
 from __future__ import annotations
 
@@ -33,11 +33,11 @@ from pvefleet.replication.replication_steps import (
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on.
+    """The jobs to create, change and remove.
 
     Attributes:
-        surplus: jobs to remove, with their copies.
-        orphans: jobs to strike out: their guests are gone, and nobody would remove them.
+        surplus: jobs to remove together with their replicas.
+        orphans: jobs to delete from replication.cfg directly. Their guests are gone, so no node would remove them.
     """
 
     through: str
@@ -49,9 +49,11 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class ApplyJobs(Procedure[Premise]):
-    """Make, change and remove jobs until they are as declared.
+    """Create, change and remove replication jobs until they match the declarations.
 
-    *prune* removes those that no entry asks for, with their copies. Risks are *accepted* as ``CODE:SUBJECT``.
+    Attributes:
+        prune: remove the jobs that no entry declares, together with their replicas.
+        accepted: the accepted risks, as ``CODE:SUBJECT``.
     """
 
     name: ClassVar[str] = "replication.apply"
@@ -65,21 +67,18 @@ class ApplyJobs(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return "apply the replication jobs declared in the file"
 
     @property
     def nothing_to_do_reason(self) -> str:
-        """Why nothing has to be done, where there is no step."""
         return "the replication jobs already match the file"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} replication.status"
 
     def confirmation_text(self, premise: Premise) -> str:
-        """Return what has to be typed where copies are deleted: how many."""
+        """Return the text to type if replicas are deleted. It states their number."""
         return f"delete {count(len(premise.surplus), 'replica')}" if premise.surplus else ""
 
     def alternative_confirmations(self, premise: Premise) -> tuple[str, ...]:
@@ -96,50 +95,51 @@ class ApplyJobs(Procedure[Premise]):
         )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what speaks against each job, and which ones nobody asks for."""
+        """Yield the findings for each job, and the existing jobs that the file does not declare."""
         view = replication_jobs.view_of_record(facts)
         if view is None:
             return
-        made, changed, others = difference(facts, view, self.entries)
-        yield from fit_findings(facts, made)
-        yield from strangers(facts, {place.target for place in made})
-        for place, settings in made.items():
+        to_create, changed, undeclared = difference(facts, view, self.entries)
+        yield from fit_findings(facts, to_create)
+        yield from strangers(facts, {place.target for place in to_create})
+        for place, settings in to_create.items():
             yield from schedule_findings(view, place.job, place.owner, settings.schedule)
-        for one in changed:
-            if one.after.schedule != one.before.schedule:
-                yield from schedule_findings(view, one.id, one.source, one.after.schedule)
-            if one.enables:
-                yield from overwritten(facts, one.place)
+        for change in changed:
+            if change.after.schedule != change.before.schedule:
+                yield from schedule_findings(view, change.id, change.source, change.after.schedule)
+            if change.enables:
+                yield from overwritten(facts, change.place)
         if self.prune:
-            for job in others:
+            for job in undeclared:
                 if view.node_of(job.guest):
                     yield from removal_findings(view, job, deletes=True)
-            yield from last_copy.findings(facts, last_copy.copies_of(view, [job.id for job in others]))
-        elif others:
-            names = [f"{job.id} to {job.target}" for job in others]
+            yield from last_copy.findings(facts, last_copy.copies_of(view, [job.id for job in undeclared]))
+        elif undeclared:
+            names = [f"{job.id} to {job.target}" for job in undeclared]
             message = f"the file does not declare {count(len(names), 'existing replication job')}"
             yield JOBS_NOT_ASKED_FOR.finding(facts.cluster or "cluster", message, names)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return what has to be done."""
         view = replication_jobs.known_view(facts)
-        made, changed, others = difference(facts, view, self.entries)
+        to_create, changed, undeclared = difference(facts, view, self.entries)
         pve_names = {node.name: node.pve_name for node in facts.nodes}
-        there = copied_already(facts, made)
+        with_replica = copied_already(facts, to_create)
         new = tuple(
-            NewJob(one.job, one.target, pve_names.get(one.target, one.target), settings, one.job in there)
-            for one, settings in made.items()
+            NewJob(
+                place.job, place.target, pve_names.get(place.target, place.target), settings, place.job in with_replica
+            )
+            for place, settings in to_create.items()
         )
-        going = others if self.prune else []
-        surplus = tuple(OldJob(job.id, job.disabled) for job in going if view.node_of(job.guest))
-        orphans = tuple(OldJob(job.id) for job in going if not view.node_of(job.guest))
+        to_remove = undeclared if self.prune else []
+        surplus = tuple(OldJob(job.id, job.disabled) for job in to_remove if view.node_of(job.guest))
+        orphans = tuple(OldJob(job.id) for job in to_remove if not view.node_of(job.guest))
         return Premise(view.speaker, new, tuple(changed), surplus, orphans)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the steps in one lane: whatever writes replication.cfg waits for the same lock."""
+        """Yield all steps in one lane, because every write to replication.cfg needs the same lock."""
         through = premise.through
-        steps = [create_step(one, through=through) for one in premise.made]
-        steps += [self._update(one, through) for one in premise.changed]
+        steps = [create_step(job, through=through) for job in premise.made]
+        steps += [self._update(change, through) for change in premise.changed]
         if premise.surplus:
             steps.append(delete_step(premise.surplus, Removal.DELETE, through=through, name="prune"))
         if premise.orphans:

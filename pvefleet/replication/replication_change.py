@@ -1,4 +1,4 @@
-"""``replication.update``, ``schedule``, ``enable`` and ``disable``: the settings of a job changed."""
+"""``replication.update``, ``schedule``, ``enable`` and ``disable``: change the settings of a replication job."""
 
 from __future__ import annotations
 
@@ -23,9 +23,13 @@ from pvefleet.replication.replication_steps import COPY_READS, disable_step, ena
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on: the node that is asked, those that the next run reads and writes, and the job's settings.
+    """The facts on which a change of a job depends.
 
-    *source* is empty where there is no such guest.
+    Attributes:
+        through: the node that runs ``pvesr``.
+        source: the node that the next run reads from; empty if the guest does not exist.
+        target: the node that the next run writes to.
+        before: the job's current settings.
     """
 
     through: str
@@ -36,7 +40,7 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class _ChangeJob(Procedure[Premise]):
-    """What is changed about one job, which has to be there and to stay."""
+    """Base class of the procedures that change one job. The job must exist and must not be marked for removal."""
 
     reads: ClassVar[frozenset[Section]] = frozenset({Section.REPLICATION})
     premise_type: ClassVar[type[Premise]] = Premise
@@ -46,15 +50,14 @@ class _ChangeJob(Procedure[Premise]):
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} replication.status"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
-        """Yield what speaks against it: nothing."""
+        """Yield no findings by default."""
         yield from ()
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return the job as it is."""
+        """Return the job's current nodes and settings."""
         view = replication_jobs.known_view(facts)
         job = replication_jobs.job_called(view, self.job)
         if job.remove_job:
@@ -65,7 +68,7 @@ class _ChangeJob(Procedure[Premise]):
 
 @dataclass(frozen=True, slots=True)
 class UpdateJob(_ChangeJob):
-    """Change a job's schedule, rate (in MB per second, 0 for no limit) or comment; None: as it is."""
+    """Change a job's schedule, rate limit (in MB/s, 0 for no limit) or comment. None leaves a setting unchanged."""
 
     name: ClassVar[str] = "replication.update"
 
@@ -75,23 +78,21 @@ class UpdateJob(_ChangeJob):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"update replication job {self.job}"
 
     @property
     def nothing_to_do_reason(self) -> str:
-        """Why nothing has to be done, where there is no step."""
         return f"replication job {self.job} already has these settings"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield when the new schedule comes, and what is odd about it."""
+        """Yield the next runs and the pitfalls of the new schedule."""
         view = replication_jobs.view_of_record(facts)
         if view is not None and self.schedule is not None:
             guest = replication_jobs.job_called(view, self.job).guest
             yield from schedule_findings(view, self.job, view.node_of(guest), self.schedule)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the one step; none where the job is so already."""
+        """Yield the update step, unless the job already has these settings."""
         before = premise.before
         after = replace(
             before,
@@ -105,34 +106,32 @@ class UpdateJob(_ChangeJob):
 
 @dataclass(frozen=True, slots=True)
 class DisableJob(_ChangeJob):
-    """Keep a job from running; its copy ages."""
+    """Disable a job. Its replica is no longer updated."""
 
     name: ClassVar[str] = "replication.disable"
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"disable replication job {self.job}"
 
     @property
     def nothing_to_do_reason(self) -> str:
-        """Why nothing has to be done, where there is no step."""
         return f"replication job {self.job} is already disabled"
 
     @property
     def afterwards(self) -> tuple[str, ...]:
-        """It is a standing warning until it is taken back."""
+        """A reminder to enable the job again. A disabled job causes a warning until then."""
         return (f"The replica is not updated until you enable the job again: {PROGRAM} replication.enable {self.job}",)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the one step; none where the job is disabled already."""
+        """Yield the disable step, unless the job is already disabled."""
         if not premise.before.disabled:
             yield Lane((disable_step(self.job, through=premise.through),))
 
 
 @dataclass(frozen=True, slots=True)
 class EnableJob(_ChangeJob):
-    """Let a job run again, unless that takes away what only its target has, and was not *accepted* as lost."""
+    """Enable a job, unless it would overwrite data that exists only on its target and that loss is not *accepted*."""
 
     name: ClassVar[str] = "replication.enable"
     reads: ClassVar[frozenset[Section]] = COPY_READS
@@ -141,16 +140,14 @@ class EnableJob(_ChangeJob):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"enable replication job {self.job}"
 
     @property
     def nothing_to_do_reason(self) -> str:
-        """Why nothing has to be done, where there is no step."""
         return f"replication job {self.job} is already enabled"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what the next run would take away, and that nobody knows."""
+        """Yield a finding if the next run would overwrite data on the target, or if that cannot be determined."""
         view = replication_jobs.view_of_record(facts)
         if view is not None:
             job = replication_jobs.job_called(view, self.job)
@@ -158,9 +155,9 @@ class EnableJob(_ChangeJob):
                 yield from overwritten(facts, JobPlace(job.id, source, replication_jobs.copies_to(view, job)))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the one step; none where the job is enabled already."""
+        """Yield the enable step, unless the job is already enabled."""
         if premise.before.disabled:
-            copy = JobPlace(self.job, premise.source, premise.target)
-            gate = (partial(nothing_lost, copy=copy, accepted=self.accepted),)
+            place = JobPlace(self.job, premise.source, premise.target)
+            gate = (partial(nothing_lost, copy=place, accepted=self.accepted),)
             step = enable_step(self.job, through=premise.through, gate=gate, reads=COPY_READS)
             yield Lane((replace(step, undo=disable_step(self.job, through=premise.through)),))

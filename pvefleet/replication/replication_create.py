@@ -1,4 +1,4 @@
-"""``replication.create``: a job that keeps a copy of a guest on another node."""
+"""``replication.create``: create a job that maintains a replica of a guest on another node."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from pvefleet.replication.replication_steps import COPY_READS, NewJob, create_st
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on: the node that is asked, and what is made."""
+    """The node that runs ``pvesr``, and the job to create."""
 
     through: str
     job: NewJob
@@ -31,7 +31,7 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class CreateJob(Procedure[Premise]):
-    """Make a replication job."""
+    """Create a replication job."""
 
     name: ClassVar[str] = "replication.create"
     reads: ClassVar[frozenset[Section]] = COPY_READS | {Section.HOST_KEY}
@@ -44,23 +44,21 @@ class CreateJob(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"replicate guest {self.guest} to {self.target}"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} replication.status --watch 10"
 
     @property
     def afterwards(self) -> tuple[str, ...]:
-        """The first run is the scheduler's."""
+        """A note that the scheduler starts the first run."""
         if self.settings.disabled:
             return ()
         return ("The first replication starts within a minute and sends the guest's disks in full.",)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what would make its runs fail, and when they are."""
+        """Yield the problems that would make the job fail, and the times of its next runs."""
         view = replication_jobs.view_of_record(facts)
         if view is None:
             return
@@ -71,7 +69,7 @@ class CreateJob(Procedure[Premise]):
         yield from schedule_findings(view, job, source, self.settings.schedule)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return the job with its number. It is refused where the guest is on the target, or has a job to it."""
+        """Return the new job with a free ID. Refuse if the guest is on the target or is already replicated to it."""
         view = replication_jobs.known_view(facts)
         source = replication_jobs.owner_of(view, self.guest)
         if view.nodes is not None and self.target not in view.nodes:
@@ -87,11 +85,10 @@ class CreateJob(Procedure[Premise]):
         pve_name = next((node.pve_name for node in facts.nodes if node.name == self.target), self.target)
         job_id = self._id(view)
         copied = bool(copied_already(facts, [JobPlace(job_id, source, self.target)]))
-        made = NewJob(job_id, self.target, pve_name, self.settings, copied)
-        return Premise(replication_jobs.through(view, self.guest), made)
+        new_job = NewJob(job_id, self.target, pve_name, self.settings, copied)
+        return Premise(replication_jobs.through(view, self.guest), new_job)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the one step."""
         yield Lane((create_step(premise.job, through=premise.through),))
 
     def _id(self, view: ReplicationView) -> str:

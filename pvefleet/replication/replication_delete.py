@@ -1,4 +1,4 @@
-"""``replication.delete``: a job removed, and its copy deleted, kept or forgotten."""
+"""``replication.delete``: remove a job, and delete its replica, keep it, or skip all cleanup."""
 
 from __future__ import annotations
 
@@ -22,27 +22,27 @@ from pvefleet.replication.replication_steps import COPY_READS, OldJob, Removal, 
 
 
 def removal_findings(view: ReplicationView, job: ReplicationJob, *, deletes: bool) -> Iterator[Finding]:
-    """Yield why nobody would ever remove a job that is marked for it. To delete the copy takes its target, too."""
+    """Yield a finding if no node would carry out the removal of *job*. Deleting the replica also needs the target."""
     node = view.node_of(job.guest)
     owner = view.owners.get(node)
     if not node:
-        why = f"guest {job.guest} does not exist, so no node would carry out the removal"
+        reason = f"guest {job.guest} does not exist, so no node would carry out the removal"
     elif owner is None:
-        why = f"source node {node} could not be read"
+        reason = f"source node {node} could not be read"
     elif owner.quorate is None:
-        why = f"it is unknown whether source node {node} is quorate"
+        reason = f"it is unknown whether source node {node} is quorate"
     elif not owner.quorate:
-        why = f"source node {node} is not quorate"
+        reason = f"source node {node} is not quorate"
     elif deletes and copies_to(view, job) not in (owner.members or ()):
-        why = f"target node {copies_to(view, job)}, which has the replica, is offline"
+        reason = f"target node {copies_to(view, job)}, which has the replica, is offline"
     else:
         return
-    yield NOBODY_REMOVES_JOB.finding(job.id, f"cannot remove replication job {job.id}: {why}")
+    yield NOBODY_REMOVES_JOB.finding(job.id, f"cannot remove replication job {job.id}: {reason}")
 
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on: the node that is asked, and what is removed."""
+    """The node that runs ``pvesr``, and the job to remove."""
 
     through: str
     job: OldJob
@@ -50,7 +50,7 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class DeleteJob(Procedure[Premise]):
-    """Remove a replication job; *how* says what becomes of the copy."""
+    """Remove a replication job. *how* determines what happens to its replica."""
 
     name: ClassVar[str] = "replication.delete"
     reads: ClassVar[frozenset[Section]] = COPY_READS
@@ -62,17 +62,15 @@ class DeleteJob(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"remove replication job {self.job}"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} replication.status"
 
     @property
     def confirmation(self) -> str:
-        """The job's id has to be typed where its copy is deleted."""
+        """The text to type if the replica is deleted. It contains the job ID."""
         return f"delete the replica of {self.job}" if self.how is Removal.DELETE else ""
 
     def alternative_confirmations(self, premise: Premise) -> tuple[str, ...]:  # noqa: ARG002
@@ -93,26 +91,24 @@ class DeleteJob(Procedure[Premise]):
         )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield what becomes of the copy, and why nobody would remove the job."""
+        """Yield what happens to the replica, and any reason why no node would carry out the removal."""
         view = replication_jobs.view_of_record(facts)
         if view is None:
             return
-        found = replication_jobs.job_called(view, self.job)
+        job = replication_jobs.job_called(view, self.job)
         if self.how is not Removal.FORGET:
-            yield from removal_findings(view, found, deletes=self.how is Removal.DELETE)
-        # Where its target does not answer that is said already.
-        if self.how is Removal.DELETE and replication_jobs.copies_to(view, found) in view.owners:
+            yield from removal_findings(view, job, deletes=self.how is Removal.DELETE)
+        # A target that does not respond has already been reported.
+        if self.how is Removal.DELETE and replication_jobs.copies_to(view, job) in view.owners:
             yield from last_copy.findings(facts, last_copy.copies_of(view, (self.job,)))
-        yield _fate(facts, view, found, self.how)
+        yield _fate(facts, view, job, self.how)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return where the job is."""
         view = replication_jobs.known_view(facts)
-        found = replication_jobs.job_called(view, self.job)
-        return Premise(replication_jobs.through(view, found.guest), OldJob(self.job, found.disabled))
+        job = replication_jobs.job_called(view, self.job)
+        return Premise(replication_jobs.through(view, job.guest), OldJob(self.job, job.disabled))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the one step."""
         yield Lane((delete_step((premise.job,), self.how, through=premise.through),))
 
 
@@ -125,19 +121,19 @@ _FATES = {
     ),
     Removal.FORGET: (_STAYS, ("the job's snapshots are kept on both nodes, so a new job can continue from them",)),
 }
-"""What becomes of the copy, and what follows from that."""
+"""The outcome for the replica and its consequences, for each removal mode."""
 
 
 def _fate(facts: ClusterFacts, view: ReplicationView, job: ReplicationJob, how: Removal) -> Finding:
-    """Say what becomes of a job's copy, with its volumes and what they take."""
+    """Return the finding that describes what happens to the job's replica, with its volumes and their sizes."""
     target = copies_to(view, job)
     conf, pool = view.configs.get(job.guest), pool_of(facts, target)
     volumes = copied_volumes(job.guest, conf, view.storages) if conf and view.storages else {}
     if pool is None or not volumes:
         evidence = [f"the guest's volumes on {target} could not be read"]
     else:
-        there = [pool.datasets[name] for name in volumes.values() if name in pool.datasets]
-        evidence = [f"{one.name}: {size(one.used)}" for one in there] or [f"{target} has no replica"]
+        datasets = [pool.datasets[name] for name in volumes.values() if name in pool.datasets]
+        evidence = [f"{dataset.name}: {size(dataset.used)}" for dataset in datasets] or [f"{target} has no replica"]
     outcome, consequences = _FATES[how]
     evidence += [f"other replicas: {', '.join(_other_targets(view, job)) or 'none'}", *consequences]
     return FATE_OF_COPY.finding(job.id, f"the replica of guest {job.guest} on {target} {outcome}", evidence)

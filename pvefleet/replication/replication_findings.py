@@ -1,4 +1,4 @@
-"""Findings about replication jobs: what fails, is late, never runs, and how the nodes' copies of the jobs differ."""
+"""Findings for replication jobs that fail, are overdue or can never run, and for differences in replication.cfg."""
 
 from __future__ import annotations
 
@@ -44,57 +44,70 @@ from pvefleet.replication.replication_rows import cannot_run, understood
 from pvefleet.replication.schedule_words import never_occurs, traps
 
 REMOVAL_SECONDS = 900
-"""The scheduler removes a job within a minute or two; after this long something keeps it from that."""
+"""Seconds after which a pending removal is considered stuck. The scheduler normally needs a minute or two."""
 _OFTEN = 3
-"""Failures in a row from which on a job does not recover by itself any more."""
+"""The number of consecutive failures from which a job is not expected to recover by itself."""
 _CLOCK_SECONDS = 5.0
 _FAR_BEYOND = 2
-"""So many times as old as the policy allows is no delay any more."""
+"""The multiple of the RPO beyond which an old replica is no longer treated as a mere delay."""
 
 
 def file_findings(facts: ClusterFacts, members: Membership, view: ReplicationView) -> Iterator[Finding]:
-    """Yield jobs that were not seen, and copies of replication.cfg that differ within one partition."""
-    asked = [(node.name, node.replication.jobs) for node in facts.responding_nodes if node.replication]
-    if asked and view.file is None:
-        evidence = [f"{name}: {jobs.problem.message}" for name, jobs in asked if jobs.problem]
+    """Yield a finding if replication.cfg could not be read, or if its copies differ within a partition."""
+    readings = [(node.name, node.replication.jobs) for node in facts.responding_nodes if node.replication]
+    if readings and view.file is None:
+        evidence = [f"{name}: {jobs.problem.message}" for name, jobs in readings if jobs.problem]
         subject = facts.cluster or facts.here or "cluster"
-        yield JOBS_UNSEEN.finding(subject, "replication.cfg could not be read on any node", evidence, node=asked[0][0])
-    for part in members.partitions:
+        yield JOBS_UNSEEN.finding(
+            subject, "replication.cfg could not be read on any node", evidence, node=readings[0][0]
+        )
+    for partition in members.partitions:
         digests: dict[str, dict[str, str]] = defaultdict(dict)
-        for name, jobs in asked:
-            if name in part.viewers and jobs.value is not None:
+        for name, jobs in readings:
+            if name in partition.viewers and jobs.value is not None:
                 digests[jobs.value.digest][name] = f"{name} ({count(len(jobs.value.jobs), 'job')})"
         if len(digests) > 1:
             evidence = [f"identical on {', '.join(names.values())}" for names in digests.values()]
             message = "the nodes' copies of replication.cfg differ"
-            # Whose copy the fewest have is the likelier one to lag.
+            # The copy that the fewest nodes have is the one most likely to be outdated.
             fewest = min(reversed([list(names) for names in digests.values()]), key=len)
             yield JOBS_DIFFER.finding(facts.cluster or "cluster", message, evidence, node=fewest[0])
 
 
 def source_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield the sources of this area that gave nothing, unless a finding about pmxcfs says so already."""
+    """Yield the replication sources that could not be read, unless a pmxcfs finding already explains that."""
     for node in facts.responding_nodes:
-        own = node.replication
-        if own is None:
+        replication = node.replication
+        if replication is None:
             continue
-        sources: list[Seen[Any]] = [own.jobs, own.states, own.zone, own.running, own.logs, own.storages]
-        # A node without ZFS holds no copies, and a recording of before knows of none.
-        sources += [one for one in (own.held, own.disks) if one.kind not in (ProblemKind.ABSENT, ProblemKind.NOT_READ)]
+        sources: list[Seen[Any]] = [
+            replication.jobs,
+            replication.states,
+            replication.zone,
+            replication.running,
+            replication.logs,
+            replication.storages,
+        ]
+        # A node without ZFS has no replicas, and older recordings lack these sources.
+        sources += [
+            reading
+            for reading in (replication.held, replication.disks)
+            if reading.kind not in (ProblemKind.ABSENT, ProblemKind.NOT_READ)
+        ]
         yield from unanswered(node, sources)
 
 
 def configuration_findings(view: ReplicationView) -> Iterator[Finding]:
-    """Yield what replication.cfg alone shows to be wrong, with the guest list beside it."""
+    """Yield the problems that are evident from replication.cfg and the guest list alone."""
     for job in view.jobs:
         node = view.node_of(job.guest) or None
         if view.guests is not None and node is None:
             message = f"replication job {job.id} belongs to guest {job.guest}, which does not exist"
             yield JOB_WITHOUT_GUEST.finding(job.id, message, [_says(job)])
             continue
-        why = cannot_run(view, job, node)
-        if why and not job.disabled and job.remove_job is None:
-            yield JOB_CANNOT_RUN.finding(job.id, f"replication job {job.id} can never run: {why}", [_says(job)])
+        reason = cannot_run(view, job, node)
+        if reason and not job.disabled and job.remove_job is None:
+            yield JOB_CANNOT_RUN.finding(job.id, f"replication job {job.id} can never run: {reason}", [_says(job)])
         if job.source is None:
             fix = "" if node else "Find out which node the guest is on: `pvefleet guest.list`"
             message = f"replication job {job.id} has no source node in replication.cfg"
@@ -122,36 +135,36 @@ def _removal(view: ReplicationView, job: ReplicationJob, how: str) -> Finding:
         evidence = [f"replication.cfg was last changed {span(age)} ago and contains remove_job {how}"]
         message = f"replication job {job.id} has been marked for removal for at least {span(age)}"
         return JOB_NOT_REMOVABLE.finding(job.id, message, evidence)
-    kept = "its replica is kept" if how == "local" else "its replica will be deleted"
-    return JOB_BEING_REMOVED.finding(job.id, f"replication job {job.id} is being removed; {kept}")
+    replica_outcome = "its replica is kept" if how == "local" else "its replica will be deleted"
+    return JOB_BEING_REMOVED.finding(job.id, f"replication job {job.id} is being removed; {replica_outcome}")
 
 
 def _schedules(view: ReplicationView) -> Iterator[Finding]:
-    """Yield one finding for each odd schedule, with all the jobs that have it."""
+    """Yield one finding for each misleading schedule, covering all jobs that use it."""
     by_schedule: dict[str, list[str]] = defaultdict(list)
     for job in view.jobs:
         if not job.disabled and job.remove_job is None:
             by_schedule[schedule_of(job)].append(job.id)
     for text, jobs in by_schedule.items():
         schedule = understood(text)
-        odd = traps(schedule) if schedule and not never_occurs(schedule) else ()
-        if odd:
+        pitfalls = traps(schedule) if schedule and not never_occurs(schedule) else ()
+        if pitfalls:
             more = f" and {len(jobs) - 1} more" if len(jobs) > 1 else ""
             message = f"the schedule {text} of replication job {jobs[0]}{more} may not run when you expect"
-            yield SCHEDULE_MISLEADING.finding(jobs[0], message, odd, schedule=text)
+            yield SCHEDULE_MISLEADING.finding(jobs[0], message, pitfalls, schedule=text)
 
 
 def job_findings(view: ReplicationView, rows: Sequence[JobRow], *, rpo_seconds: float | None) -> Iterator[Finding]:
-    """Yield what the owners' states show to be wrong.
+    """Yield the problems shown by the job states on the source nodes.
 
-    What follows from a node being down, or from lost quorum, is a note: the node and the quorum are the findings.
+    Consequences of an offline node or of lost quorum are only notes, because their cause has its own finding.
     """
     lost = without_disks(view)
     failing = {
         row.guest: f"replication job {row.job} fails: {row.reason}" for row in rows if row.guest in lost and row.reason
     }
     yield from lost_disk_findings(view, lost.values(), failing)
-    # That their jobs fail, or wait for a first run, comes from that.
+    # The missing disks already explain why these guests' jobs fail or have not run yet.
     rows = [row for row in rows if row.guest not in lost]
     yield from _failures(rows)
     yield from _late(view, rows)
@@ -160,8 +173,10 @@ def job_findings(view: ReplicationView, rows: Sequence[JobRow], *, rpo_seconds: 
             running = ["the first run is in progress"] if row.running else []
             target = view.owners.get(row.target)
             copied = target is not None and any(of_guest(target.held or (), row.guest))
-            has = "updated the existing replica" if copied else "created a replica"
-            yield NO_COPY_YET.finding(row.job, f"replication job {row.job} has not {has} on {row.target} yet", running)
+            action = "updated the existing replica" if copied else "created a replica"
+            yield NO_COPY_YET.finding(
+                row.job, f"replication job {row.job} has not {action} on {row.target} yet", running
+            )
         lag = row.lag_seconds
         if lag is not None and lag < -_CLOCK_SECONDS:
             message = f"the last run of {_job_name(row)} is dated {span(-lag)} ahead of the clock of {row.source}"

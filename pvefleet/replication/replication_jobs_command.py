@@ -1,4 +1,4 @@
-"""``replication.create``, ``update``, ``delete``, ``apply``: what a command line and a file say, as procedures."""
+"""Build the procedures of ``replication.create``, ``update``, ``delete`` and ``apply`` from options and files."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _NOT_IN_A_LINE = frozenset({"Cc", "Cs", "Zl", "Zp"})
 
 
 def create(fleet: Fleet, guest: str, target: str, *, schedule: str, rate: str, comment: str) -> CreateJob:
-    """Return the procedure that makes a job."""
+    """Return the procedure that creates a job."""
     if not guest.isdecimal():
         raise UsageError(f"{guest!r} is not a VMID", hint=f"list the guests: {PROGRAM} guest.list")
     settings = JobSettings(_schedule(fleet, schedule or DEFAULT_SCHEDULE), _rate(rate or NO_RATE), _comment(comment))
@@ -46,7 +46,7 @@ def create(fleet: Fleet, guest: str, target: str, *, schedule: str, rate: str, c
 
 
 def update(fleet: Fleet, job: str, *, schedule: str, rate: str, comment: str | None) -> UpdateJob:
-    """Return the procedure that changes a job; what is empty stays as it is."""
+    """Return the procedure that changes a job. An empty *schedule* or *rate*, or a *comment* of None, is unchanged."""
     if not schedule and not rate and comment is None:
         raise UsageError("no setting to change was given", hint="use --schedule, --rate or --comment")
     return UpdateJob(
@@ -65,10 +65,10 @@ def delete(job: str, *, keep: bool, forget: bool) -> DeleteJob:
 
 
 def apply(fleet: Fleet, file: str, *, prune: bool) -> ApplyJobs:
-    """Return the procedure that makes the jobs as *file* asks for: a TOML file of ``[[copies]]`` tables."""
+    """Return the procedure that makes the jobs match *file*, a TOML file of ``[[copies]]`` tables."""
     tables = read_toml(Path(file))
     if not tables:
-        # With --prune it would take every job away. Whoever means that writes: copies = []
+        # With --prune, an empty file would remove every job. That must be requested explicitly: copies = []
         raise UsageError(f"{file} is empty", hint=f"{_EXAMPLE}; to declare no jobs at all, write copies = []")
     rows = tables.get("copies", [])
     if set(tables) - {"copies"} or not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):
@@ -124,6 +124,6 @@ def _rate(text: str) -> float | None:
 
 
 def _comment(text: str) -> str:
-    if len(text) > _LONGEST_COMMENT or any(category(sign) in _NOT_IN_A_LINE for sign in text):
+    if len(text) > _LONGEST_COMMENT or any(category(character) in _NOT_IN_A_LINE for character in text):
         raise UsageError(f"the comment must be a single line of at most {_LONGEST_COMMENT} characters")
     return text.strip()

@@ -1,4 +1,4 @@
-"""The log of a job's last run: how it ended, and what of it says why."""
+"""Interpret the log of a job's last run: its result, and the lines that explain a failure."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ _PLAIN = (
     *("using ", "incremental sync ", "full sync ", "send from ", "total estimated size", "TIME ", "successfully "),
     *("delete ", "(remote_finalize_local_job) delete ", _END),
 )
-"""What a log says of a run that goes well."""
+"""Prefixes of the routine messages of a successful run."""
 _LINES_KEPT = 4
 
 
 def messages(lines: Sequence[str]) -> list[str]:
-    """Return the lines of a log without time and job."""
+    """Return the log lines without their timestamp and job ID."""
     return [_HEAD.sub("", line, count=1) for line in lines]
 
 
 def ended_with_error(lines: Sequence[str]) -> bool | None:
-    """Say whether the run of a log ended with an error; None where it has no end."""
+    """Return whether the logged run ended with an error; None if the log has no end marker."""
     for message in reversed(messages(lines)):
         if message.startswith(_ERROR_END):
             return True
@@ -33,17 +33,17 @@ def ended_with_error(lines: Sequence[str]) -> bool | None:
 
 
 def why(lines: Sequence[str]) -> tuple[str, ...]:
-    """Return the lines of a failed run's log that say something beside its course, without the error itself."""
+    """Return the last diagnostic lines of a failed run's log, without routine messages and the final error."""
     if not ended_with_error(lines):
         return ()
-    said = messages(lines)
-    last = max(number for number, message in enumerate(said) if message.startswith(_ERROR_END))
-    telling = [message for message in said[:last] if message.strip() and not message.startswith(_PLAIN)]
-    return tuple(telling[-_LINES_KEPT:])
+    texts = messages(lines)
+    last = max(number for number, message in enumerate(texts) if message.startswith(_ERROR_END))
+    diagnostics = [message for message in texts[:last] if message.strip() and not message.startswith(_PLAIN)]
+    return tuple(diagnostics[-_LINES_KEPT:])
 
 
 def reason(error: str, log: Sequence[str]) -> str:
-    """Return one line: the last telling one of the log where the error only names a failed command, else the error."""
+    """Return a one-line reason: *error*, or the last line of *log* if *error* only names a failed command."""
     first = next((line.strip() for line in error.splitlines() if line.strip()), "")
     if log and (not first or first.startswith("command '")):
         return re.sub(r"^\((?:remote_[a-z_]+)\) ", "", log[-1])

@@ -1,4 +1,4 @@
-"""``replication.log``: the logs of the jobs' last runs, from the nodes that ran them."""
+"""``replication.log``: read the log of each job's last run from the node that ran it."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from pvefleet.replication.checks import log_owner, replication_log
 
 _FOLDER = "/var/log/pve/replicate"
 _MOST_BYTES = 4_000_000
-"""A log of more than this is the work of a sync of days; its end is what matters."""
+"""Maximum number of bytes read from the end of a log. Only a sync that takes days writes a longer one."""
 _SECONDS = 20.0
 
 
 def read_log(fleet: Fleet, job: str) -> ReplicationLogReport:
-    """Return the last lines of every job's log, or the whole log of the one that ``--job`` names."""
+    """Return the last lines of every job's log, or the complete log of the job given with ``--job``."""
     facts = fleet.facts(Section.REPLICATION)
     owner = log_owner(facts, job) if job else None
     log = _whole_log(fleet, owner, job) if owner else None
@@ -32,7 +32,7 @@ def _whole_log(fleet: Fleet, owner: str, job: str) -> bytes | None:
         return None
 
     def work(node: Node) -> CommandResult:
-        # The file's name is one that a node's own listing or replication.cfg gave, never text of the command line.
+        # The file name was found in a node's log directory or in replication.cfg; it is never unchecked user input.
         return node.run(("tail", "-c", str(_MOST_BYTES), f"{_FOLDER}/{job}"), timeout=_SECONDS)
 
     result = fleet.fan_out(work, nodes=holders, seconds=_SECONDS)[0].value

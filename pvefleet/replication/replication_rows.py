@@ -1,4 +1,4 @@
-"""One row for each replication job: its state, the age of the copy, the next run, and why it failed."""
+"""Build one report row per replication job: its state, replica age, next run and failure reason."""
 
 from __future__ import annotations
 
@@ -16,20 +16,20 @@ from pvefleet.replication.schedule_text import ScheduleError, parse
 from pvefleet.replication.schedule_words import meaning
 
 GRACE_MOST = 12 * 3600.0
-"""A run may be overdue by one period before it is late, but by no more than this: one node runs its jobs in turn."""
+"""Upper limit of the one-period grace time before a job is late. A node runs its jobs one at a time, so they queue."""
 _RETRY_MINUTES = (5, 10, 15, 30)
-"""How long the scheduler waits after the first failures in a row; after further ones as after the last of these."""
+"""The scheduler's retry delays after consecutive failures. The last value applies to all further failures."""
 _NEVER_TRIED = ReplicationState(0, "", 0, 0, 0, 0, None, None, (), None, None, None)
 
 
 def job_rows(view: ReplicationView) -> tuple[JobRow, ...]:
-    """Return the rows, owner by owner; where the jobs were not seen, those of the owners' states."""
+    """Return the rows, sorted by source node. If replication.cfg could not be read, build them from the job states."""
     rows = [_row(view, job) for job in view.jobs] if view.file else _states_alone(view)
     return tuple(sorted(rows, key=lambda row: (row.source is None, row.source or "")))
 
 
 def understood(text: str) -> Schedule | None:
-    """Return the calendar event, or None for a text that is none."""
+    """Return the parsed calendar event, or None if *text* is invalid."""
     try:
         return parse(text)
     except ScheduleError:
@@ -37,7 +37,7 @@ def understood(text: str) -> Schedule | None:
 
 
 def cannot_run(view: ReplicationView, job: ReplicationJob, node: str | None) -> str:
-    """Return why a job, as it is written, never runs on *node*, the owner of its guest; empty where it can."""
+    """Return why *job* can never run as configured on *node*, its guest's node; empty if it can run."""
     schedule = understood(schedule_of(job))
     if schedule is None:
         return f"the schedule {schedule_of(job)!r} is invalid"
@@ -60,19 +60,19 @@ def _row(view: ReplicationView, job: ReplicationJob) -> JobRow:
     running = key in owner.running if owner and owner.running is not None else None
     schedule = understood(schedule_of(job))
     zone = _zone(owner, schedule)
-    stuck = cannot_run(view, job, node)
+    config_problem = cannot_run(view, job, node)
     due, period = _expected(state, schedule, zone)
-    synced, teller = _copied(view, job, state, owner)
+    synced, reporter = _copied(view, job, state, owner)
     online = job.target in owner.members if owner and owner.members is not None else None
-    word = _word(job, state, orphan=orphan, stuck=stuck, late=_late(owner, state, due, period))
-    following, at = _next(job, word, owner, state, schedule, zone)
+    job_state = _word(job, state, orphan=orphan, stuck=config_problem, late=_late(owner, state, due, period))
+    next_kind, next_time = _next(job, job_state, owner, state, schedule, zone)
     failed = state is not None and state.fail_count > 0
     log = why(owner.logs.get(job.id, ())) if failed and owner and owner.logs else ()
     error = (state.error or "") if state else ""
-    shown = teller.zone.zone if teller and teller.zone else UTC
-    note = f"guest {job.guest} does not exist" if orphan else stuck or _unread(view, node)
-    if teller and teller is not owner:
-        note += f"{'; ' if note else ''}age taken from the snapshots on {teller.name}"
+    display_zone = reporter.zone.zone if reporter and reporter.zone else UTC
+    note = f"guest {job.guest} does not exist" if orphan else config_problem or _unread(view, node)
+    if reporter and reporter is not owner:
+        note += f"{'; ' if note else ''}age taken from the snapshots on {reporter.name}"
     return JobRow(
         job=job.id,
         guest=job.guest,
@@ -84,13 +84,13 @@ def _row(view: ReplicationView, job: ReplicationJob) -> JobRow:
         meaning=meaning(schedule) if schedule else "",
         rate=job.rate,
         comment=job.comment,
-        state=word,
+        state=job_state,
         running=running,
-        last_sync=iso(synced, shown) if synced else None,
-        lag_seconds=teller.clock - synced if teller and synced else None,
+        last_sync=iso(synced, display_zone) if synced else None,
+        lag_seconds=reporter.clock - synced if reporter and synced else None,
         period_seconds=period,
-        next=following,
-        next_run=iso(at, shown) if at is not None else None,
+        next=next_kind,
+        next_run=iso(next_time, display_zone) if next_time is not None else None,
         duration_seconds=state.duration if state else None,
         fail_count=state.fail_count if state else None,
         error=error,
@@ -105,7 +105,7 @@ def _row(view: ReplicationView, job: ReplicationJob) -> JobRow:
 def _copied(
     view: ReplicationView, job: ReplicationJob, state: ReplicationState | None, owner: Owner | None
 ) -> tuple[int | None, Owner | None]:
-    """Return since when the copy is, and the node that says so: the source, else the target by the snapshots there."""
+    """Return the replica's timestamp and the node that reported it: the source, or else the target's snapshots."""
     if state is not None and state.last_sync:
         return state.last_sync, owner
     conf, target = view.configs.get(job.guest), view.owners.get(job.target)
@@ -118,7 +118,7 @@ def _copied(
 
 
 def _unread(view: ReplicationView, node: str | None) -> str:
-    """Return what was not read of the node that runs a job; empty where nothing is missing."""
+    """Describe what could not be read about a job's source node; empty if nothing is missing."""
     if node is None:
         return "source node unknown: the guest list could not be read"
     if node not in view.owners:
@@ -127,7 +127,7 @@ def _unread(view: ReplicationView, node: str | None) -> str:
 
 
 def _zone(owner: Owner | None, schedule: Schedule | None) -> tzinfo | None:
-    """Return the zone in which a schedule can be reckoned, or None where it is not known."""
+    """Return the time zone in which *schedule* is evaluated, or None if it is unknown."""
     if schedule is not None and schedule.utc:
         return UTC
     return owner.zone.zone if owner and owner.zone else None
@@ -136,9 +136,9 @@ def _zone(owner: Owner | None, schedule: Schedule | None) -> tzinfo | None:
 def _expected(
     state: ReplicationState | None, schedule: Schedule | None, zone: tzinfo | None
 ) -> tuple[int | None, int | None]:
-    """Return when the run after the last good one was due, and how long after that the next one is, in seconds.
+    """Return when the run after the last successful one was due, and the seconds from then until the following run.
 
-    A run that came late is no measure of the period: the schedule's own times are.
+    The period is taken from the schedule, because a delayed run would distort it.
     """
     if not state or not state.last_sync or not schedule or not zone:
         return None, None
@@ -150,7 +150,7 @@ def _expected(
 
 
 def _word(job: ReplicationJob, state: ReplicationState | None, *, orphan: bool, stuck: str, late: bool) -> JobState:
-    """Return the one word for the job."""
+    """Return the job's state. If several states apply, the first in the list wins."""
     ranked = (
         (orphan, JobState.ORPHAN),
         (job.remove_job is not None, JobState.REMOVING),
@@ -161,11 +161,11 @@ def _word(job: ReplicationJob, state: ReplicationState | None, *, orphan: bool, 
         (state is not None and not state.last_sync, JobState.NEVER),
         (late, JobState.LATE),
     )
-    return next((word for holds, word in ranked if holds), JobState.OK)
+    return next((job_state for applies, job_state in ranked if applies), JobState.OK)
 
 
 def _late(owner: Owner | None, state: ReplicationState | None, due: int | None, period: int | None) -> bool:
-    """Is a run overdue by more than a period (12 hours at most) and the time that the last one took?"""
+    """Return whether a run is overdue by more than one period (at most 12 hours) plus the last run's duration."""
     if owner is None or state is None or due is None:
         return False
     grace = GRACE_MOST if period is None else min(float(period), GRACE_MOST)
@@ -180,7 +180,7 @@ def _next(
     schedule: Schedule | None,
     zone: tzinfo | None,
 ) -> tuple[NextRun, int | None]:
-    """Return when the job runs next, as its node's scheduler reckons it."""
+    """Return when the job runs next, calculated the way its node's scheduler does."""
     if word in (JobState.ORPHAN, JobState.CANNOT_RUN, JobState.DISABLED):
         return NextRun.NEVER, None
     if owner is None or state is None:
@@ -196,28 +196,28 @@ def _next(
         if owner.members is None or job.target not in owner.members:
             return (NextRun.UNKNOWN if owner.members is None else NextRun.TARGET_BACK), None
         failures = min(state.fail_count, len(_RETRY_MINUTES))
-        at: int | None = state.last_try + 60 * _RETRY_MINUTES[failures - 1]
+        next_time: int | None = state.last_try + 60 * _RETRY_MINUTES[failures - 1]
     elif schedule is None or zone is None:
         return NextRun.UNKNOWN, None
     else:
-        at = schedule.next_after(state.last_try, zone)
-    if at is None:
+        next_time = schedule.next_after(state.last_try, zone)
+    if next_time is None:
         return NextRun.NEVER, None
-    return (NextRun.DUE if at <= now else NextRun.AT), at
+    return (NextRun.DUE if next_time <= now else NextRun.AT), next_time
 
 
 def iso(epoch: int, zone: tzinfo) -> str:
-    """Return a time as ISO 8601 text in *zone*; one that no calendar has, as ``@`` and its seconds."""
+    """Format a timestamp as ISO 8601 in *zone*, or as ``@SECONDS`` if it is out of range."""
     if abs(epoch) > FARTHEST:
         return f"@{epoch}"
     return datetime.fromtimestamp(epoch, zone).isoformat(timespec="seconds")
 
 
 def _states_alone(view: ReplicationView) -> list[JobRow]:
-    """Return what the states say where the jobs were not seen: the age of each copy, and nothing of what is planned."""
+    """Build rows from the job states when replication.cfg is unreadable. They have replica ages but no schedules."""
     rows = []
     for owner in view.owners.values():
-        shown = owner.zone.zone if owner.zone else UTC
+        display_zone = owner.zone.zone if owner.zone else UTC
         for (_, target), state in (owner.states or {}).items():
             failed = state.fail_count > 0
             rows.append(
@@ -234,7 +234,7 @@ def _states_alone(view: ReplicationView) -> list[JobRow]:
                     comment="",
                     state=JobState.FAILING if failed else JobState.NOT_SEEN,
                     running=(state.guest, target) in owner.running if owner.running is not None else None,
-                    last_sync=iso(state.last_sync, shown) if state.last_sync else None,
+                    last_sync=iso(state.last_sync, display_zone) if state.last_sync else None,
                     lag_seconds=owner.clock - state.last_sync if state.last_sync else None,
                     period_seconds=None,
                     next=NextRun.UNKNOWN,

@@ -1,4 +1,4 @@
-"""``replication.run``: a job run now, by its node's own scheduler, and watched until the copy is there."""
+"""``replication.run``: have the source node's scheduler run a job now, and wait until the replica is updated."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ from pvefleet.replication.replication_steps import COMMAND_SECONDS, COPY_READS, 
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on. That the job has run meanwhile is no reason to think again.
+    """The facts on which a requested run depends. A scheduled run in the meantime does not invalidate the plan.
 
     Attributes:
-        begun: when its last run began, in seconds since the epoch; 0 without one.
-        running: does that still go on?
-        within: seconds that the new one may take.
+        begun: the start of the job's last run as a Unix timestamp; 0 if it never ran.
+        running: whether that run is still in progress.
+        within: the timeout of the new run, in seconds.
     """
 
     place: JobPlace
@@ -51,36 +51,34 @@ class RunJob(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"run replication job {self.job} now"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} replication.status"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield why the scheduler would pass over it, or what the run would take away on its target."""
+        """Yield why the scheduler would skip the job, or else what the run would overwrite on the target."""
         view = replication_jobs.view_of_record(facts)
         if view is None:
             return
-        found = replication_jobs.job_called(view, self.job)
-        place = _place(view, found)
-        passed_over = tuple(job_run.would_not_run(view, found, place.owner))
-        yield from passed_over
-        if not passed_over:
+        job = replication_jobs.job_called(view, self.job)
+        place = _place(view, job)
+        blockers = tuple(job_run.would_not_run(view, job, place.owner))
+        yield from blockers
+        if not blockers:
             yield from overwritten(facts, place)
             yield from strangers(facts, {place.target})
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return where it runs, and its last run."""
+        """Return the job's source and target, and its last run."""
         view = replication_jobs.known_view(facts)
         place = _place(view, replication_jobs.job_called(view, self.job))
         begun, running = job_run.last_begun(view, place)
         return Premise(place, begun, running, job_run.patience(view, place))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the run; before it the end of one that is under way: what it copies is older than the wish."""
+        """Yield the run. First wait for any run in progress, because its snapshot predates this request."""
         place = premise.place
         steps = [run_step(place, since=premise.begun, within=premise.within)]
         if premise.running:
@@ -93,9 +91,9 @@ def _place(view: ReplicationView, job: ReplicationJob) -> JobPlace:
 
 
 def run_step(place: JobPlace, *, since: int, within: float) -> Step:
-    """Return the step that has a job run, on the node of its guest: any other one would say nothing, and do nothing.
+    """Return the step that triggers a job on its guest's node. On any other node, the command silently does nothing.
 
-    *since* is when its last run began, in seconds since the epoch. The copy must be there *within* so many seconds.
+    *since* is the start of the job's last run as a Unix timestamp. The new run must succeed *within* that many seconds.
     """
     return Step(
         id=f"run/{place.job}",

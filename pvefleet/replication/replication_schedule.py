@@ -1,4 +1,4 @@
-"""The report of ``replication.explain-schedule``."""
+"""Build the ``replication.explain-schedule`` report."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ from pvefleet.replication.schedule_words import ClockChange, clock_changes, mean
 def schedule_report(
     schedule: Schedule, zone_name: str, zone: tzinfo, *, now: int, count: int, taken_at: str
 ) -> ScheduleReport:
-    """Return what a calendar event means, its next runs and traps, and the changes of the clocks within a year."""
+    """Return a calendar event's meaning, next runs and pitfalls, and the clock changes of the next year."""
     if schedule.utc:
         zone_name, zone = "UTC (set by the schedule)", UTC
-    found = traps(schedule)
+    pitfalls = traps(schedule)
     return ScheduleReport(
         schedule=schedule.text,
         zone=zone_name,
         taken_at=taken_at,
         meaning=meaning(schedule),
-        traps=found,
-        runs=tuple(_run(at, zone, now) for at in schedule.runs(now, zone, count)),
+        traps=pitfalls,
+        runs=tuple(_run(run_time, zone, now) for run_time in schedule.runs(now, zone, count)),
         clock_changes=tuple(_change(change, zone) for change in clock_changes(schedule, zone, now)),
-        exit_code=ExitCode.WARNING if found else ExitCode.OK,
+        exit_code=ExitCode.WARNING if pitfalls else ExitCode.OK,
     )
 
 
@@ -37,14 +37,14 @@ def _run(at: int, zone: tzinfo, now: int) -> ScheduledRun:
 
 
 def _change(change: ClockChange, zone: tzinfo) -> ClockChangeRow:
-    apart = None
+    gap = None
     if change.last_run is not None and change.next_run is not None:
-        apart = change.next_run - change.last_run
+        gap = change.next_run - change.last_run
     return ClockChangeRow(
         at=iso(change.at, zone),
         shift_seconds=change.after - change.before,
         last_run=None if change.last_run is None else iso(change.last_run, zone),
         next_run=None if change.next_run is None else iso(change.next_run, zone),
-        apart_seconds=apart,
+        apart_seconds=gap,
         usual_seconds=change.usual_seconds,
     )

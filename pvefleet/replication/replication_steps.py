@@ -1,7 +1,7 @@
-"""Steps that make, change, switch off and on, and remove replication jobs, each proven by replication.cfg.
+"""Steps that create, change, disable, enable and remove replication jobs. Each is verified in replication.cfg.
 
-``pvesr`` writes that file alone, through any node that has quorum. The scheduler of the guest's node looks at it once a
-minute: it runs jobs, and removes them; a run that has begun goes on.
+``pvesr`` only writes that file, and works on any quorate node. The scheduler on the guest's node reads the file once a
+minute, and then runs or removes jobs. A run that has already started continues.
 """
 
 from __future__ import annotations
@@ -21,22 +21,22 @@ from pvefleet.guests.replication_jobs import JobSettings
 
 READS = frozenset({Section.REPLICATION})
 COPY_READS = frozenset({Section.REPLICATION, Section.GUEST_CONFIGS, Section.ZFS})
-"""What tells whether a run, or a removal, would take anything away on its target."""
+"""The sections needed to determine whether a run or a removal would destroy data on the target."""
 COMMAND_SECONDS = 30.0
-"""``pvesr`` takes a second, and waits for up to ten where somebody else writes the file."""
+"""Timeout of ``pvesr``. It takes a second, and waits up to ten more if another process is writing the file."""
 WITHIN = 20.0
 REMOVED_WITHIN = 900.0
-"""A job is removed by its scheduler's next pass, once those that are due before it have run."""
+"""Timeout of a removal. The scheduler removes the job on its next pass, after running the jobs that are due first."""
 
 
 @dataclass(frozen=True, slots=True)
 class NewJob:
-    """A job that is to be made.
+    """A replication job to create.
 
     Attributes:
-        target: the node that is to have the copy, by its name in hosts.toml.
-        pve_name: the same by its name in the cluster.
-        copied: was there a copy before, which undoing it must not take away?
+        target: the node that receives the replica, by its name in hosts.toml.
+        pve_name: the Proxmox VE name of that node.
+        copied: whether a replica already existed, in which case an undo must not delete it.
     """
 
     id: str
@@ -48,21 +48,21 @@ class NewJob:
 
 @dataclass(frozen=True, slots=True)
 class OldJob:
-    """A job that is to be removed."""
+    """A replication job to remove."""
 
     id: str
     disabled: bool = False
 
 
 class Removal(StrEnum):
-    """What becomes of the copy when a job is removed."""
+    """What happens to the replica when its job is removed."""
 
     DELETE = "delete"
-    """It is deleted, with the job's snapshots on both sides."""
+    """Delete the replica, and the job's snapshots on both nodes."""
     KEEP = "keep"
-    """It stays; the job's snapshots on the source go, and with them what a later job could go on from."""
+    """Keep the replica but delete the job's snapshots on the source, so a later job cannot continue incrementally."""
     FORGET = "forget"
-    """The job is struck from the file at once, and nothing else is touched."""
+    """Delete the job from replication.cfg immediately, and change nothing else."""
 
 
 _OPTIONS = {Removal.DELETE: (), Removal.KEEP: ("--keep", "1"), Removal.FORGET: ("--force", "1")}
@@ -72,7 +72,7 @@ _TOLD = {
     Removal.FORGET: " from replication.cfg without any cleanup",
 }
 _MARKS = {Removal.DELETE: "full", Removal.KEEP: "local"}
-"""How replication.cfg marks a job that its scheduler is to remove."""
+"""The ``remove_job`` values with which replication.cfg marks a job for removal by the scheduler."""
 
 
 def _step(
@@ -85,7 +85,7 @@ def _step(
     gate: tuple[Check, ...] = (),
     reads: frozenset[Section] = frozenset(),
 ) -> Step:
-    """Return a step of one ``pvesr`` command, asked of a node with quorum; *reads* is what *gate* looks at."""
+    """Return a step that runs one ``pvesr`` command on a quorate node. *reads* are the sections that *gate* needs."""
     return Step(
         id=step_id,
         title=title,
@@ -100,7 +100,7 @@ def _step(
 
 
 def disable_step(job: str, *, through: str, until: str = "") -> Step:
-    """Return the step that keeps a job from running, until the step with the id *until* enables it again."""
+    """Return the step that disables a job. *until* is the ID of the step that enables it again, if there is one."""
     disabled = partial(replication_jobs.disabled, job=job)
     step = _step(f"disable/{job}", f"disable replication job {job}", ("disable", job), disabled, through=through)
     return replace(step, undo=None if until else enable_step(job, through=through), restored_by=until)
@@ -109,10 +109,10 @@ def disable_step(job: str, *, through: str, until: str = "") -> Step:
 def enable_step(
     job: str, *, through: str, gate: tuple[Check, ...] = (), reads: frozenset[Section] = frozenset()
 ) -> Step:
-    """Return the step that lets a job run again. Its next run makes its target an exact copy of its source.
+    """Return the step that enables a job. Its next run makes the target an exact copy of the source.
 
-    So *gate* proves that the target holds nothing that is still needed. The step has no undo: mostly it is what puts
-    back a :func:`disable_step`.
+    *gate* must therefore prove that the target holds no data that is still needed. The step has no undo, because it is
+    usually itself the reversal of a :func:`disable_step`.
     """
     enabled = partial(replication_jobs.enabled, job=job)
     title = f"enable replication job {job}"
@@ -120,16 +120,16 @@ def enable_step(
 
 
 def create_step(new: NewJob, *, through: str) -> Step:
-    """Return the step that makes a job. Its first run is due at once, and sends everything."""
+    """Return the step that creates a job. Its first run is due immediately and sends all data."""
     settings = new.settings
     argv = ["create-local-job", new.id, new.pve_name, "--schedule", settings.schedule]
     argv += ["--rate", f"{settings.rate:g}"] if settings.rate is not None else []
     argv += ["--comment", settings.comment] if settings.comment else []
     argv += ["--disable", "1"] if settings.disabled else []
-    made = partial(replication_jobs.is_set, job=new.id, target=new.target, settings=settings)
-    step = _step(f"create/{new.id}", f"create replication job {new.id} to {new.target}", argv, made, through=through)
-    back = delete_step((OldJob(new.id),), Removal.KEEP if new.copied else Removal.DELETE, through=through)
-    return replace(step, undo=back)
+    created = partial(replication_jobs.is_set, job=new.id, target=new.target, settings=settings)
+    step = _step(f"create/{new.id}", f"create replication job {new.id} to {new.target}", argv, created, through=through)
+    undo = delete_step((OldJob(new.id),), Removal.KEEP if new.copied else Removal.DELETE, through=through)
+    return replace(step, undo=undo)
 
 
 def update_step(
@@ -141,9 +141,9 @@ def update_step(
     through: str,
     gate: tuple[Check, ...] = (),
 ) -> Step:
-    """Return the step that gives a job to *target* other settings, and takes them back when it is undone.
+    """Return the step that changes the settings of a job to *target*. Its undo restores the previous settings.
 
-    Where that enables the job *gate* proves that the target holds nothing that is still needed.
+    If the change enables the job, *gate* must prove that the target holds no data that is still needed.
     """
     step = _step(
         f"update/{job}",
@@ -154,33 +154,33 @@ def update_step(
         gate=gate,
         reads=COPY_READS if gate else frozenset(),
     )
-    back = _step(
+    undo = _step(
         f"restore/{job}",
         f"restore the previous settings of replication job {job}",
         ("update", job, *_changes(after, before)),
         partial(replication_jobs.is_set, job=job, target=target, settings=before),
         through=through,
     )
-    return replace(step, undo=back)
+    return replace(step, undo=undo)
 
 
 def delete_step(jobs: Sequence[OldJob], how: Removal, *, through: str, name: str = "") -> Step:
-    """Return the step that removes jobs: all are marked first, and waited for together. *name* is its id."""
+    """Return the step that marks all *jobs* for removal and then waits for them together. *name* is the step ID."""
     act = []
     for job in jobs:
         act.append(Command(through, ("pvesr", "delete", job.id, *_OPTIONS[how]), COMMAND_SECONDS))
         if job.disabled and how is not Removal.FORGET:
-            # Schedulers of before April 2025 never come to a disabled job. Once it is marked nothing runs it any more.
+            # Schedulers older than April 2025 never remove a disabled job. Enabling is safe: a marked job never runs.
             act.append(Command(through, ("pvesr", "enable", job.id), COMMAND_SECONDS))
     ids = tuple(job.id for job in jobs)
     gone = partial(replication_jobs.absent, jobs=ids)
-    last = (partial(last_copy.copies_spare, jobs=ids),) if how is Removal.DELETE else ()
+    last_copy_gate = (partial(last_copy.copies_spare, jobs=ids),) if how is Removal.DELETE else ()
     return Step(
         id=name or f"delete/{ids[0]}",
         title=f"remove replication {'job' if len(ids) == 1 else 'jobs'} {listed(ids)}{_TOLD[how]}",
         reads=READS,
         gate_reads=COPY_READS if how is Removal.DELETE else frozenset(),
-        gate=(partial(cluster_health.pmxcfs_writable, node=through), *last),
+        gate=(partial(cluster_health.pmxcfs_writable, node=through), *last_copy_gate),
         act=tuple(act),
         done=(partial(replication_jobs.removing, jobs=ids, how=_MARKS[how]) if how in _MARKS else gone,),
         settled=(gone,),
@@ -190,7 +190,7 @@ def delete_step(jobs: Sequence[OldJob], how: Removal, *, through: str, name: str
 
 
 def _changes(before: JobSettings, after: JobSettings) -> Iterator[str]:
-    """Yield the options of ``pvesr update`` that lead from one to the other."""
+    """Yield the ``pvesr update`` options that change *before* into *after*."""
     if after.schedule != before.schedule:
         yield from ("--schedule", after.schedule)
     if after.rate is not None and after.rate != before.rate:
@@ -199,7 +199,7 @@ def _changes(before: JobSettings, after: JobSettings) -> Iterator[str]:
         yield from ("--comment", after.comment)
     if after.disabled != before.disabled:
         yield from ("--disable", str(int(after.disabled)))
-    gone = ["rate"] if before.rate is not None and after.rate is None else []
-    gone += ["comment"] if before.comment and not after.comment else []
-    if gone:
-        yield from ("--delete", ",".join(gone))
+    unset = ["rate"] if before.rate is not None and after.rate is None else []
+    unset += ["comment"] if before.comment and not after.comment else []
+    if unset:
+        yield from ("--delete", ",".join(unset))

@@ -1,7 +1,7 @@
-"""Calendar events: when a replication job is due, by the rules of the node's own scheduler.
+"""Calendar events: calculate when a replication job is due, following the rules of the Proxmox VE scheduler.
 
-Here is the record and its arithmetic; :mod:`pvefleet.replication.schedule_text` reads one from text, and
-:mod:`pvefleet.replication.schedule_words` says what it means. Times and zones are handed in.
+This module has the record and its arithmetic. :mod:`pvefleet.replication.schedule_text` parses an event, and
+:mod:`pvefleet.replication.schedule_words` describes it. The caller supplies all times and time zones.
 """
 
 from __future__ import annotations
@@ -11,19 +11,19 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, tzinfo
 
 _MOST_STEPS = 1000
-"""The node's scheduler gives up after as many steps: such an event never comes."""
+"""The Proxmox VE scheduler gives up after this many iterations, and the event then never occurs."""
 _LAST_YEAR = 9000
 FARTHEST = 50_000_000_000
-"""Seconds from the epoch: times beyond, some 1600 years, are the work of a broken file and in no calendar."""
+"""The largest supported timestamp, about 1600 years from the epoch. Larger values come from a corrupt file."""
 
 
 @dataclass(frozen=True, slots=True)
 class CalendarPart:
-    """One element of a list: ``7``, ``8..17``, ``0/15`` or ``8..17/2``.
+    """One element of a value list: ``7``, ``8..17``, ``0/15`` or ``8..17/2``.
 
     Attributes:
-        end: the last value allowed; None for a step without an end.
-        step: distance of the values; 0 stands for *start* alone, however it was written.
+        end: the last allowed value; None for an open-ended repetition.
+        step: the interval between values. 0 matches only *start*, however the element was written.
     """
 
     start: int
@@ -31,13 +31,13 @@ class CalendarPart:
     step: int
 
     def holds(self, value: int) -> bool:
-        """Is *value* one of them?"""
+        """Return whether this element matches *value*."""
         if self.step == 0 or value < self.start:
             return value == self.start
         return (self.end is None or value <= self.end) and (value - self.start) % self.step == 0
 
     def after(self, value: int) -> int | None:
-        """Return the next one after *value*. A step without an end knows no largest value and goes beyond its unit."""
+        """Return the next match after *value*. An open-ended repetition can exceed the range of its time unit."""
         if value < self.start:
             return self.start
         if self.step == 0:
@@ -48,26 +48,26 @@ class CalendarPart:
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """The values that one unit of time may have, and the text that says so; without parts every value."""
+    """The allowed values of one time unit, and their source text. A field without parts allows every value."""
 
     text: str = ""
     parts: tuple[CalendarPart, ...] = ()
 
     @property
     def every(self) -> bool:
-        """Does it admit every value?"""
+        """Whether the field allows every value."""
         return not self.parts
 
     def holds(self, value: int) -> bool:
-        """May the unit be *value*?"""
+        """Return whether the field allows *value*."""
         return not self.parts or any(part.holds(value) for part in self.parts)
 
     def after(self, value: int) -> int | None:
-        """Return where to look next after *value*, which may lie beyond the unit's end; None: nowhere in this unit."""
-        return min((found for part in self.parts if (found := part.after(value)) is not None), default=None)
+        """Return the next candidate after *value*, which may exceed the unit's range; None if there is none."""
+        return min((candidate for part in self.parts if (candidate := part.after(value)) is not None), default=None)
 
     def values(self, low: int, high: int) -> tuple[int, ...]:
-        """Return the values from *low* to *high* that it admits."""
+        """Return the allowed values from *low* to *high*, inclusive."""
         return tuple(value for value in range(low, high + 1) if self.holds(value))
 
 
@@ -76,11 +76,12 @@ class Schedule:
     """A calendar event.
 
     Attributes:
-        utc: is it meant in UTC? Otherwise in the node's own zone.
-        keyword: the keyword it was written as, or empty.
-        weekdays: 0 is Monday; empty: any.
-        dated, timed: was a date, was a time written?
-        misread_hour: the text before the first colon, where it is no hour and therefore was taken for the minutes.
+        utc: whether the event uses UTC instead of the node's time zone.
+        keyword: the keyword that the event was written as, or empty.
+        weekdays: the allowed weekdays, with 0 for Monday; empty for any day.
+        dated: whether the text contains a date.
+        timed: whether the text contains a time.
+        misread_hour: the text before the first colon, if it is not a valid hour and was therefore parsed as minutes.
     """
 
     text: str
@@ -98,14 +99,14 @@ class Schedule:
     misread_hour: str = ""
 
     def next_after(self, last: int, zone: tzinfo) -> int | None:
-        """Return the next time after *last* at which the node's scheduler takes the event as due; None for never.
+        """Return the next time after *last* at which the Proxmox VE scheduler considers the event due; None for never.
 
-        Both are in seconds since the epoch. An event in UTC does not ask for the *zone*.
+        Both times are Unix timestamps. An event in UTC ignores *zone*.
 
-        Works as the node does: from one second later on, wherever a unit has no allowed value it goes to the next one
-        and sets the smaller units to their least. So a time that a change of the clocks leaves out is not made up for,
-        and one that it repeats comes once. A step without an end (``*/45``) looks beyond its unit's end and lands in
-        the middle of the next: what lies before is passed over.
+        The algorithm matches the scheduler's. Starting one second after *last*, it advances each time unit that does
+        not match to its next allowed value and resets the smaller units. A time that a clock change skips is therefore
+        not made up for, and a repeated time occurs once. An open-ended repetition (``*/45``) overflows into the middle
+        of the next larger unit, which skips the matches before that point.
         """
         if abs(last) > FARTHEST:
             return None
@@ -122,7 +123,7 @@ class Schedule:
         return None
 
     def runs(self, last: int, zone: tzinfo, count: int) -> Iterator[int]:
-        """Yield the next *count* times after *last*, as long as there are any."""
+        """Yield up to *count* run times after *last*."""
         for _ in range(count):
             following = self.next_after(last, zone)
             if following is None:
@@ -131,7 +132,7 @@ class Schedule:
             last = following
 
     def _jump(self, at: datetime) -> datetime | None:
-        """Return the reading of the clock to look at next, or None where *at* is right."""
+        """Return the next wall-clock time to try, or None if *at* matches."""
         day = at.replace(hour=0, minute=0, second=0)
         if not self.year.holds(at.year):
             year = self.year.after(at.year)
@@ -146,7 +147,9 @@ class Schedule:
             return _month(at.year, at.month + 1) if following is None else day + timedelta(days=following - at.day)
         today = at.weekday()
         if self.weekdays and today not in self.weekdays:
-            return day + timedelta(days=min((one for one in self.weekdays if one > today), default=_MONDAY) - today)
+            return day + timedelta(
+                days=min((weekday for weekday in self.weekdays if weekday > today), default=_MONDAY) - today
+            )
         return self._jump_in_day(at, day)
 
     def _jump_in_day(self, at: datetime, day: datetime) -> datetime | None:
@@ -164,15 +167,15 @@ class Schedule:
 
 
 _MONDAY = 7
-"""The next one, counted from this week's."""
+"""The weekday number of next Monday, counted from this week's Monday."""
 
 
 class _NoMore(Exception):
-    """No year is left."""
+    """The schedule matches no later year."""
 
 
 def _month(year: int, month: int) -> datetime:
-    """Return the first of a month; one beyond December counts on into the next year."""
+    """Return the first day of a month. Months above 12 carry over into the next year."""
     year += (month - 1) // 12
     if year > _LAST_YEAR:
         raise _NoMore
@@ -180,7 +183,7 @@ def _month(year: int, month: int) -> datetime:
 
 
 class _Clock:
-    """Readings of a wall clock, as naive times with ``fold`` set in the second pass of a repeated hour."""
+    """Convert between timestamps and naive wall-clock times, with ``fold`` set in a repeated hour's second pass."""
 
     def __init__(self, zone: tzinfo) -> None:
         self._zone = zone
@@ -192,8 +195,11 @@ class _Clock:
         return int(reading.replace(tzinfo=self._zone).timestamp())
 
     def settle(self, reading: datetime, before: datetime) -> datetime:
-        """Return what the clock shows instead of *reading*: forward past a gap; within a repeated hour the same pass
-        as *before*, else the first."""
+        """Normalize *reading* to a wall-clock time that exists.
+
+        A time in a skipped hour moves forward. A time in a repeated hour stays in the same pass as *before* if that is
+        nearby, and otherwise uses the first pass.
+        """
         fold = before.fold if reading - before < _SAME_PASS else 0
         return self.read(self.epoch(reading.replace(fold=fold)))
 

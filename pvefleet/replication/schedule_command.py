@@ -1,4 +1,4 @@
-"""``replication.explain-schedule``: what a calendar event means, without asking any node."""
+"""``replication.explain-schedule``: explain a calendar event without contacting any node."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ _LOCAL_ZONE = Path("/etc/localtime")
 
 
 def explain(environment: Environment, text: str, zone: str, count: str) -> ScheduleReport:
-    """Return what the calendar event *text* means and when it comes next.
+    """Return the meaning and the next runs of the calendar event *text*.
 
-    *zone* is one of the IANA database, and empty for this machine's own; *count* is how many runs are shown.
+    *zone* is an IANA time zone name, or empty for the local time zone. *count* is the number of runs to show.
     """
     if not text.strip():
         message = "replication.explain-schedule requires a schedule (calendar event)"
@@ -40,7 +40,7 @@ def explain(environment: Environment, text: str, zone: str, count: str) -> Sched
 
 
 def named_zone(name: str) -> tuple[str, tzinfo]:
-    """Return a zone of the IANA database."""
+    """Return the name and the rules of an IANA time zone."""
     try:
         return name, ZoneInfo(name)
     except (ZoneInfoNotFoundError, ValueError, OSError) as error:
@@ -48,7 +48,7 @@ def named_zone(name: str) -> tuple[str, tzinfo]:
 
 
 def local_zone(environment: Environment) -> tuple[str, tzinfo]:
-    """Return this machine's own zone: ``TZ``, else /etc/localtime, else UTC."""
+    """Return a label and the rules of the local time zone: from ``TZ``, else from /etc/localtime, else UTC."""
     name = environment.variables.get("TZ", "").lstrip(":")
     if name:
         with suppress(UsageError):

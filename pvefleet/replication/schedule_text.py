@@ -1,6 +1,6 @@
-"""The text of a calendar event, read as Proxmox VE reads it.
+"""Parse a calendar event the way Proxmox VE does.
 
-The language looks like systemd's but is not, and ``systemd-analyze calendar`` is no substitute::
+The syntax resembles systemd's but differs from it, so ``systemd-analyze calendar`` is no substitute::
 
     event    = ( keyword | [ weekdays ] [ date ] [ time ] ) [ "UTC" ]     at least one of the three
     weekdays = range { "," range }          range = day [ ".." day ]      mon or monday, any case; fri..mon wraps
@@ -8,8 +8,8 @@ The language looks like systemd's but is not, and ``systemd-analyze calendar`` i
     time     = [ hour ":" ] minute [ ":" second ]                         lists; below 24, 60, 60
     list     = "*" | "*/" N | part { "," part }                           part = N [ ".." N ] [ "/" N ]
 
-Blanks may follow the weekdays and the date, and stand nowhere else. A time that is left out is midnight; an hour that
-is left out is every hour; seconds that are left out are 0.
+Whitespace is allowed only after the weekdays and after the date. An omitted time means midnight, an omitted hour means
+every hour, and omitted seconds mean 0.
 """
 
 from __future__ import annotations
@@ -39,11 +39,11 @@ KEYWORDS = {
     "yearly": "1-1 0:00",
     "annually": "1-1 0:00",
 }
-"""Each keyword with the event it stands for. Lower case, and nothing but ``UTC`` may stand beside it."""
+"""The event that each keyword stands for. Keywords are lower case and can be combined only with ``UTC``."""
 
 
 class ScheduleError(ValueError):
-    """A text that is no calendar event: Proxmox VE refuses it, at the rest of it or at a word."""
+    """The text is not a valid calendar event. ``at`` is the word or remaining text that Proxmox VE rejects."""
 
     def __init__(self, at: str, reason: str) -> None:
         super().__init__(f"invalid schedule: {reason}" + (f" at {at!r}" if at else ""))
@@ -56,7 +56,7 @@ _WHOLE_WEEK = frozenset(range(7))
 
 @lru_cache(maxsize=4096)
 def parse(text: str) -> Schedule:
-    """Return the calendar event that *text* is."""
+    """Parse the calendar event *text*. Raise :class:`ScheduleError` if it is invalid."""
     return _Reader(text).schedule()
 
 
@@ -65,7 +65,7 @@ _LETTERS = re.compile(r"[A-Za-z]+")
 
 
 class _NoMatch(Exception):
-    """The text at this place is not what was looked for."""
+    """The text at the current position does not match the expected syntax."""
 
 
 class _Reader:
@@ -81,8 +81,8 @@ class _Reader:
         if utc:
             self._rest = self._text[:-3].rstrip(" ")
         if self._rest in KEYWORDS:
-            meant = parse(KEYWORDS[self._rest] + (" UTC" if utc else ""))
-            return replace(meant, text=self._text, keyword=self._rest)
+            expanded = parse(KEYWORDS[self._rest] + (" UTC" if utc else ""))
+            return replace(expanded, text=self._text, keyword=self._rest)
         weekdays = self._weekdays()
         date = self._date()
         time, misread = self._time()
@@ -109,17 +109,17 @@ class _Reader:
         )
 
     def _weekdays(self) -> frozenset[int]:
-        found: set[int] = set()
+        days: set[int] = set()
         more = _LETTERS.match(self._rest) is not None
         while more:
             first = last = self._weekday()
             if self._take(".."):
                 last = self._weekday()
-            found.update((first + n) % 7 for n in range((last - first) % 7 + 1))
+            days.update((first + n) % 7 for n in range((last - first) % 7 + 1))
             more = self._take(",")
-        if found:
+        if days:
             self._blanks()
-        return frozenset(found)
+        return frozenset(days)
 
     def _weekday(self) -> int:
         word = _LETTERS.match(self._rest, self._at)
@@ -140,7 +140,7 @@ class _Reader:
         return self._before("-", 1, 13), self._list(1, 32)
 
     def _time(self) -> tuple[tuple[Field, Field, Field] | None, str]:
-        """Return hour, minute and second, and the text before the first colon where it is no hour but the minutes."""
+        """Parse hour, minute and second. Also return the text before the first colon if it was parsed as minutes."""
         start = self._at
         hour = self._attempt(lambda: self._before(":", 0, 24))
         minute = self._attempt(lambda: self._list(0, 60))
@@ -152,7 +152,7 @@ class _Reader:
         return (hour or Field(), minute, second or _ZERO), misread
 
     def _list(self, least: int, limit: int) -> Field:
-        """Read a list of values from *least* (where ``*/N`` begins) and below *limit*."""
+        """Parse a list of values below *limit*. *least* is the value at which ``*/N`` starts."""
         start = self._at
         parts: list[CalendarPart] = []
         if self._take("*"):
@@ -193,20 +193,20 @@ class _Reader:
         return False
 
     def _before(self, sign: str, least: int, limit: int) -> Field:
-        """Read a list that *sign* stands behind."""
-        found = self._list(least, limit)
+        """Parse a value list that is followed by *sign*."""
+        values = self._list(least, limit)
         if not self._take(sign):
             raise _NoMatch
-        return found
+        return values
 
     def _after(self, sign: str, read: Callable[[], T]) -> T:
-        """Read something that *sign* stands before."""
+        """Consume *sign*, then parse the following text with *read*."""
         if not self._take(sign):
             raise _NoMatch
         return read()
 
     def _attempt(self, read: Callable[[], T]) -> T | None:
-        """Return what is read; None where that does not match, and then it stays to be read."""
+        """Return the result of *read*. If it does not match, restore the position and return None."""
         start = self._at
         try:
             return read()

@@ -1,4 +1,4 @@
-"""What a calendar event means in words, where it means something else than it seems to, and what to write instead."""
+"""Describe a calendar event in plain English, detect its pitfalls, and suggest corrections for invalid events."""
 
 from __future__ import annotations
 
@@ -22,42 +22,42 @@ _FEW = 6
 
 @lru_cache(maxsize=1024)
 def meaning(schedule: Schedule) -> str:
-    """Return when the event comes, in one sentence without a full stop."""
-    words = [_time_words(schedule)]
+    """Describe when the event occurs, in one sentence without a final period."""
+    phrases = [_time_words(schedule)]
     if schedule.weekdays:
-        words.append("on " + _spans([WEEKDAYS[day].capitalize() for day in range(7)], schedule.weekdays))
-    words += _date_words(schedule)
-    if len(words) == 1 and len(reached(schedule.hour, 0, 23)) < 24:
-        words.append("every day")
-    return " ".join(words) + (", in UTC" if schedule.utc else "")
+        phrases.append("on " + _spans([WEEKDAYS[day].capitalize() for day in range(7)], schedule.weekdays))
+    phrases += _date_words(schedule)
+    if len(phrases) == 1 and len(reached(schedule.hour, 0, 23)) < 24:
+        phrases.append("every day")
+    return " ".join(phrases) + (", in UTC" if schedule.utc else "")
 
 
 def reached(field: Field, low: int, high: int) -> tuple[int, ...]:
-    """Return the values from *low* to *high* that the node's scheduler comes to, walking from unit to unit.
+    """Return the values from *low* to *high* at which the Proxmox VE scheduler actually runs the event.
 
-    They are those that *field* admits but for a step without an end that does not divide the unit: looking beyond
-    the unit's end for the next value, the scheduler lands in the middle of the next unit.
+    These are the values that *field* allows, unless it has an open-ended repetition that does not divide the unit
+    evenly. The scheduler then overflows into the middle of the next larger unit and skips the values before that point.
     """
-    found: set[int] = set()
-    at = low
+    values: set[int] = set()
+    value = low
     for unit in range(3):
-        while at <= high:
-            if field.holds(at):
+        while value <= high:
+            if field.holds(value):
                 if unit:
-                    found.add(at)
-                at += 1
+                    values.add(value)
+                value += 1
             else:
-                following = field.after(at)
-                at = high + 1 if following is None else following
-        at -= high + 1 - low
-    return tuple(sorted(found))
+                following = field.after(value)
+                value = high + 1 if following is None else following
+        value -= high + 1 - low
+    return tuple(sorted(values))
 
 
 def _time_words(schedule: Schedule) -> str:
     seconds = reached(schedule.second, 0, 59)
     if seconds == (0,):
         return _minute_words(schedule)
-    exact = "every second" if len(seconds) == 60 else f"second {_join([str(one) for one in seconds])}"
+    exact = "every second" if len(seconds) == 60 else f"second {_join([str(second) for second in seconds])}"
     return f"{_minute_words(schedule)} ({exact})"
 
 
@@ -76,7 +76,7 @@ def _minute_words(schedule: Schedule) -> str:
 
 
 def _pace(minutes: Sequence[int]) -> str:
-    """Say an even pace that begins on the hour, or nothing."""
+    """Describe *minutes* as a regular interval that starts on the hour; empty if they do not form one."""
     if len(minutes) == 60:
         return "every minute"
     if minutes and minutes[0] == 0 and 60 % len(minutes) == 0:
@@ -104,21 +104,21 @@ def _join(words: Sequence[str]) -> str:
 
 
 def _spans(names: Sequence[str], chosen: frozenset[int]) -> str:
-    """Name the *chosen* ones, neighbours as a span: ``Monday to Friday``."""
+    """List the names of the *chosen* indexes, with consecutive ones as a range: ``Monday to Friday``."""
     spans: list[list[int]] = []
-    for one in sorted(chosen):
-        if spans and spans[-1][-1] == one - 1:
-            spans[-1].append(one)
+    for index in sorted(chosen):
+        if spans and spans[-1][-1] == index - 1:
+            spans[-1].append(index)
         else:
-            spans.append([one])
-    words: list[str] = []
+            spans.append([index])
+    phrases: list[str] = []
     for span in spans:
-        words += [f"{names[span[0]]} to {names[span[-1]]}"] if len(span) > 2 else [names[one] for one in span]
-    return _join(words)
+        phrases += [f"{names[span[0]]} to {names[span[-1]]}"] if len(span) > 2 else [names[index] for index in span]
+    return _join(phrases)
 
 
 def traps(schedule: Schedule) -> tuple[str, ...]:
-    """Return what the event means other than one may think, a sentence each without a full stop."""
+    """Return the ways in which the event may behave unexpectedly, each as a sentence without a final period."""
     return tuple(_traps(schedule))
 
 
@@ -157,7 +157,7 @@ _PLAIN_DATE = re.compile(r"([0-9]{1,2})-([0-9]{1,2})")
 
 
 def _looks_like_hours(minute: Field) -> bool:
-    """Could somebody have meant hours: plain numbers or ranges below 24, not all of them 0?"""
+    """Return whether the minutes could have been meant as hours: plain numbers or ranges below 24, not just 0."""
     numbers = [int(number) for number in re.findall(r"[0-9]+", minute.text)]
     plain = all(part.end is not None and part.step <= 1 for part in minute.parts)
     return bool(numbers) and plain and max(numbers) < 24 and numbers != [0]
@@ -170,33 +170,35 @@ def _steps(schedule: Schedule) -> Iterator[str]:
         (schedule.hour, 0, 23, "24 hours", ":00"),
         (schedule.minute, 0, 59, "60 minutes", ""),
     )
-    for field, low, high, whole, suffix in fields:
+    for field, low, high, period, suffix in fields:
         for part in field.parts:
             if part.end is None and part.step == 0:
                 yield f"{part.start}/0 matches only {part.start}"
         if not any(part.end is None and part.step for part in field.parts):
             continue
-        admitted, comes = field.values(low, high), reached(field, low, high)
-        if len(admitted) == 1:
-            yield f"{field.text}{suffix} matches only {admitted[0]}: a repetition does not wrap around after {high}"
-        elif admitted != comes:
-            left_out = _join([str(one) for one in admitted if one not in comes])
+        allowed, actual = field.values(low, high), reached(field, low, high)
+        if len(allowed) == 1:
+            yield f"{field.text}{suffix} matches only {allowed[0]}: a repetition does not wrap around after {high}"
+        elif allowed != actual:
+            left_out = _join([str(value) for value in allowed if value not in actual])
             yield (
-                f"{field.text}{suffix} does not divide {whole} evenly: the job runs at"
-                f" {_join([str(one) for one in comes])}, and skips {left_out}"
+                f"{field.text}{suffix} does not divide {period} evenly: the job runs at"
+                f" {_join([str(value) for value in actual])}, and skips {left_out}"
             )
         elif (high + 1 - low) % max(part.step for part in field.parts if part.end is None):
-            yield f"{field.text}{suffix} does not divide {whole} evenly: the last interval is shorter than the others"
+            yield f"{field.text}{suffix} does not divide {period} evenly: the last interval is shorter than the others"
 
 
 @dataclass(frozen=True, slots=True)
 class ClockChange:
-    """A change of the clocks in a zone, and what it does to an event. Times are in seconds since the epoch.
+    """A change of a time zone's UTC offset and its effect on an event. Times are Unix timestamps.
 
     Attributes:
-        before, after: the zone's distance from UTC before and after it, in seconds.
-        last_run, next_run: the runs around it.
-        usual_seconds: how far they would be apart without the change.
+        before: the UTC offset before the change, in seconds.
+        after: the UTC offset after the change, in seconds.
+        last_run: the last run before the change.
+        next_run: the first run after the change.
+        usual_seconds: the interval that these runs would have without the change.
     """
 
     at: int
@@ -208,7 +210,7 @@ class ClockChange:
 
 
 def clock_changes(schedule: Schedule, zone: tzinfo, start: int) -> tuple[ClockChange, ...]:
-    """Return the changes of the clocks in the year after *start*, each with what it does to the event: none in UTC."""
+    """Return the clock changes in the year after *start*, with their effect on the event. A UTC event has none."""
     if schedule.utc:
         return ()
     return tuple(_effect(schedule, zone, at) for at in _transitions(zone, start, start + 366 * _DAY))
@@ -246,8 +248,8 @@ def _effect(schedule: Schedule, zone: tzinfo, at: int) -> ClockChange:
 
 def _last_before(schedule: Schedule, zone: tzinfo, at: int) -> int | None:
     """Return the last run before *at*, looking back no further than a week."""
-    for back in (3600, 6 * 3600, _DAY, 7 * _DAY):
-        runs = list(takewhile(lambda run: run < at, schedule.runs(at - back, zone, 8 * 60)))
+    for lookback in (3600, 6 * 3600, _DAY, 7 * _DAY):
+        runs = list(takewhile(lambda run: run < at, schedule.runs(at - lookback, zone, 8 * 60)))
         if runs:
             return runs[-1]
     return None
@@ -266,11 +268,11 @@ _INSTEAD = (
     (r"(?i)^[0-9*/.,:]+\s+(mon|tue|wed|thu|fri|sat|sun)[a-z.,]*$", "put the days before the time: mon 3:00"),
     (r"^\*/[0-9]+", "in */N, N can be at most 59 for minutes and 23 for hours, and */N cannot be part of a list"),
 )
-"""What is often written and is no calendar event, each with a hint; the first that fits counts."""
+"""Patterns of common invalid schedules, each with a hint. The first match is used."""
 
 
 def instead(text: str) -> str:
-    """Return what was probably meant by a *text* that is no calendar event, as a hint; empty where that is unclear."""
+    """Return a hint with the likely correction of the invalid calendar event *text*; empty if there is none."""
     text = text.strip()
     low = text.lower()
     if low.lstrip("@") in ("minutely", "hourly", "daily", "weekly", "monthly", "yearly", "annually"):

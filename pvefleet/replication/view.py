@@ -1,4 +1,4 @@
-"""Text of ``replication.status``, ``replication.list``, ``replication.log`` and ``replication.explain-schedule``."""
+"""Print the reports of ``replication.status``, ``list``, ``log`` and ``explain-schedule``."""
 
 from __future__ import annotations
 
@@ -61,23 +61,23 @@ _SHORT_TIME = "%m-%d %H:%M"
 
 
 def summary_line(summary: ReplicationSummary) -> Text:
-    """Return replication in one line, for ``cluster.status`` and as the head of ``replication.status``."""
+    """Return the one-line replication summary for ``cluster.status`` and the heading of ``replication.status``."""
     if summary.jobs is None:
         return Text("unknown: replication.cfg could not be read", "bad")
     if summary.jobs == 0:
         return Text("no jobs")
     line = Text(count(summary.jobs, "job"))
-    for number, one in enumerate(summary.states):
-        word = _SUMMARY_WORD.get(one.state) or _WORD.get(one.state) or one.state.value
+    for number, state_count in enumerate(summary.states):
+        label = _SUMMARY_WORD.get(state_count.state) or _WORD.get(state_count.state) or state_count.state.value
         line.append(": " if number == 0 else ", ")
-        line.append(f"{one.jobs} {word}", _STYLE[one.state])
+        line.append(f"{state_count.jobs} {label}", _STYLE[state_count.state])
     if summary.oldest_seconds is not None:
         line.append(f"; oldest replica {age(max(0.0, summary.oldest_seconds))} ({summary.oldest_job})")
     return line
 
 
 def print_replication(report: ReplicationReport, console: Console) -> None:
-    """Print every job in a line, the reasons of those that fail, and the findings."""
+    """Print a row per job, with the reason of each failure, and the findings."""
     view = "; a node knows only the replication state of its own guests"
     print_heading(report, [("Replication", summary_line(report.summary))], console, view=view)
     console.print()
@@ -141,7 +141,7 @@ def _next(row: JobRow) -> Cell:
 
 
 def _clock(iso: str) -> str:
-    """Return an ISO time as a clock on the node's wall shows it: without year, seconds and zone."""
+    """Shorten an ISO time to the node's wall-clock time, without year, seconds and time zone."""
     return iso[5:16].replace("T", " ")
 
 
@@ -152,7 +152,7 @@ def _took(seconds: float | None) -> Cell:
 
 
 def print_list(report: ReplicationListReport, console: Console) -> None:
-    """Print the jobs as they are configured, odd schedules with what they mean."""
+    """Print the configured jobs with the meaning of their schedules, and highlight misleading schedules."""
     if report.jobs:
         _print_configured(report.jobs, console)
         console.print()
@@ -174,16 +174,16 @@ def _print_configured(jobs: Sequence[ConfiguredJob], console: Console) -> None:
     ]
     rows: list[list[Cell]] = [
         [
-            one.job,
-            one.node or one.source or _UNKNOWN,
-            one.target,
-            _enabled(one),
-            (one.schedule, "warn" if one.traps or not one.meaning else ""),
-            one.meaning or ("invalid schedule", "bad"),
-            _NOTHING if one.rate is None else f"{one.rate:g} MB/s",
-            one.comment,
+            job.job,
+            job.node or job.source or _UNKNOWN,
+            job.target,
+            _enabled(job),
+            (job.schedule, "warn" if job.traps or not job.meaning else ""),
+            job.meaning or ("invalid schedule", "bad"),
+            _NOTHING if job.rate is None else f"{job.rate:g} MB/s",
+            job.comment,
         ]
-        for one in jobs
+        for job in jobs
     ]
     print_rows(columns, rows, console)
 
@@ -204,7 +204,7 @@ _END_WORD = {
 
 
 def print_logs(report: ReplicationLogReport, console: Console) -> None:
-    """Print each log under its job, in the words and the local time of its node."""
+    """Print each job's log as its node wrote it, with timestamps in that node's local time."""
     if not report.logs:
         unread = report.exit_code is not ExitCode.OK
         console.print(Text("replication.cfg could not be read." if unread else "There are no replication jobs."))
@@ -218,8 +218,8 @@ def print_logs(report: ReplicationLogReport, console: Console) -> None:
 
 
 def _print_log(log: LogRow, console: Console) -> None:
-    word, style = _END_WORD[log.end]
-    head = Text.assemble((log.job, "title"), f" on {log.node or '?'}: ", (word, style))
+    label, style = _END_WORD[log.end]
+    head = Text.assemble((log.job, "title"), f" on {log.node or '?'}: ", (label, style))
     if log.note:
         head.append(f" ({log.note})", "unseen")
     console.print(head)
@@ -235,7 +235,7 @@ def _print_log(log: LogRow, console: Console) -> None:
 
 
 def print_schedule(report: ScheduleReport, console: Console) -> None:
-    """Print what a calendar event means, when it comes next, its traps, and what changes of the clocks do to it."""
+    """Print a calendar event's meaning, pitfalls and next runs, and the effect of clock changes."""
     print_lines(
         [
             ("Schedule", Text(report.schedule, "title")),
@@ -253,8 +253,8 @@ def print_schedule(report: ScheduleReport, console: Console) -> None:
     else:
         columns = [Column("NEXT RUNS"), Column(""), Column("UTC", gives=1, drops=True), Column("IN", right=True)]
         rows: list[list[Cell]] = [
-            [one.at.replace("T", " "), one.weekday, (one.utc.replace("T", " "), "unseen"), age(one.in_seconds)]
-            for one in report.runs
+            [run.at.replace("T", " "), run.weekday, (run.utc.replace("T", " "), "unseen"), age(run.in_seconds)]
+            for run in report.runs
         ]
         print_rows(columns, rows, console)
     if report.clock_changes:
@@ -272,16 +272,16 @@ def _print_changes(changes: Sequence[ClockChangeRow], console: Console) -> None:
         Column("USUAL GAP", right=True),
     ]
     rows: list[list[Cell]] = []
-    for one in changes:
-        odd = one.apart_seconds is not None and one.apart_seconds != one.usual_seconds
+    for change in changes:
+        unusual = change.apart_seconds is not None and change.apart_seconds != change.usual_seconds
         rows.append(
             [
-                one.at[:16].replace("T", " "),
-                f"{'+' if one.shift_seconds > 0 else '-'}{age(abs(one.shift_seconds))}",
-                _NOTHING if one.last_run is None else _clock(one.last_run),
-                _NOTHING if one.next_run is None else _clock(one.next_run),
-                _NOTHING if one.apart_seconds is None else (age(one.apart_seconds), "warn" if odd else ""),
-                _NOTHING if one.usual_seconds is None else age(one.usual_seconds),
+                change.at[:16].replace("T", " "),
+                f"{'+' if change.shift_seconds > 0 else '-'}{age(abs(change.shift_seconds))}",
+                _NOTHING if change.last_run is None else _clock(change.last_run),
+                _NOTHING if change.next_run is None else _clock(change.next_run),
+                _NOTHING if change.apart_seconds is None else (age(change.apart_seconds), "warn" if unusual else ""),
+                _NOTHING if change.usual_seconds is None else age(change.usual_seconds),
             ]
         )
     print_rows(columns, rows, console)
