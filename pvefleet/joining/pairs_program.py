@@ -51,7 +51,7 @@ def main(text: str) -> None:
     names = {peer["at"]: BackgroundCall(resolve, peer["name"]) for peer in request["peers"]}
     replies: dict[tuple[int, int], BackgroundCall] = {}
 
-    def all_are_there() -> None:
+    def start_pings() -> None:
         # Ping only after all peers have started, so that their startup does not distort the latency.
         for peer in request["peers"]:
             for link, local_end in request["links"].items():
@@ -60,10 +60,10 @@ def main(text: str) -> None:
                         ping, local_end["address"], peer["links"][link], local_end["mtu"]
                     )
 
-    heard = exchange(request, request["listen"], all_are_there)
+    heard = exchange(request, request["listen"], start_pings)
     listened = monotonic() - began
     if not replies:
-        all_are_there()
+        start_pings()
     for call in (*ports.values(), *names.values(), *replies.values()):
         call.join(max(0.0, end - monotonic()))
     answer = {

@@ -120,12 +120,12 @@ def _link(
 ) -> Iterator[Finding]:
     """Yield the findings for one link. A route on which corosync packets are lost gets no other finding."""
 
-    def tell(
-        kind: Kind, message: str, bad: Iterable[Way], seen: Collection[Way], said: Callable[[Path], str]
+    def report_faults(
+        kind: Kind, message: str, failing: Iterable[Way], tested: Collection[Way], describe: Callable[[Path], str]
     ) -> Iterator[Finding]:
-        for fault in spread(frozenset(bad), seen, names):
+        for fault in spread(frozenset(failing), tested, names):
             if any(name in coming for route in fault.ways for name in route):
-                evidence = [f"{source} to {target}: {said(ends[source, target])}" for source, target in fault.ways]
+                evidence = [f"{source} to {target}: {describe(ends[source, target])}" for source, target in fault.ways]
                 subject, nodes = f"{fault.subject}/link{link}", ",".join(coming)
                 yield kind.finding(subject, message.format(fault.between), evidence, nodes=nodes)
 
@@ -133,42 +133,42 @@ def _link(
     blocked = {route for route, arrives in heard.items() if not arrives}
     open_routes = {route: path for route, path in ends.items() if not {route, route[::-1]} & blocked}
     measured = {route: path for route, path in open_routes.items() if path.latency_ms is not None}
-    yield from tell(
+    yield from report_faults(
         COROSYNC_PACKETS_LOST,
         f"corosync packets are not delivered {{}} on link {link}",
         blocked,
         heard,
         lambda path: f"{path.address} {'does not reply' if path.latency_ms is None else 'replies'} to ping",
     )
-    yield from tell(
+    yield from report_faults(
         COROSYNC_PACKETS_UNKNOWN,
         f"could not determine whether corosync packets are delivered {{}} on link {link}",
         (route for route, path in ends.items() if path.heard is None and route[1] not in silent),
         ends,
         lambda path: f"the test was not listening on {path.address} while the packets were sent",
     )
-    yield from tell(
+    yield from report_faults(
         NETWORK_UNMEASURED,
         f"no reply to ping {{}} on link {link}: latency and MTU are unknown",
         open_routes.keys() - measured.keys(),
         open_routes,
         lambda path: f"{path.address} does not reply to ping",
     )
-    yield from tell(
+    yield from report_faults(
         FULL_PACKETS_LOST,
         f"MTU-sized packets are not delivered unfragmented {{}} on link {link}",
         (route for route, path in measured.items() if not path.whole),
         measured,
         lambda path: f"the path MTU is below {path.mtu} bytes",
     )
-    yield from tell(
+    yield from report_faults(
         NETWORK_SLOW,
         f"high latency {{}} on link {link}",
         (route for route, path in measured.items() if (path.latency_ms or 0) >= SLOW_MS),
         measured,
         lambda path: f"{path.latency_ms:.1f} ms",
     )
-    yield from tell(
+    yield from report_faults(
         PACKETS_LOST,
         f"packet loss {{}} on link {link}",
         (route for route, path in measured.items() if path.lost),

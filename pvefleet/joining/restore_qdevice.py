@@ -33,11 +33,11 @@ command -v corosync-qdevice-net-certutil >/dev/null ||
 def able(through: str, nodes: Sequence[str], host: str) -> tuple[Command, ...]:
     """Return the commands that refuse unless all *nodes* have corosync-qdevice and *through* can log in to *host*."""
 
-    def look(node: str, server: str) -> Command:
+    def precheck(node: str, server: str) -> Command:
         note = "check that corosync-qdevice is installed" + (f"; ssh -o BatchMode=yes {server} true" if server else "")
         return Command(node, ("/bin/sh", "-c", _ABLE, "pvefleet-able", server), 20.0, note=note, may_refuse=True)
 
-    return (look(through, host), *(look(node, "") for node in nodes if node != through))
+    return (precheck(through, host), *(precheck(node, "") for node in nodes if node != through))
 
 
 def drop_qdevice_step(
