@@ -80,9 +80,8 @@ class SetTotem(Procedure[writing.Premise]):
         """The restart command, if a setting needs a restart."""
         return f"{PROGRAM} cluster.restart-corosync" if self._waiting else ""
 
-    @property
-    def afterwards(self) -> tuple[str, ...]:
-        """A note that lists the settings that need a restart."""
+    def follow_up_notes(self, premise: writing.Premise) -> tuple[str, ...]:  # noqa: ARG002
+        """Return a note that lists the settings that need a restart."""
         waiting = self._waiting
         if not waiting:
             return ()

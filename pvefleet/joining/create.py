@@ -53,8 +53,7 @@ class Create(Procedure[Premise]):
     def next_command(self) -> str:
         return f"{PROGRAM} cluster.preflight"
 
-    @property
-    def afterwards(self) -> tuple[str, ...]:
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:  # noqa: ARG002
         return (f"To add another node to the cluster: {PROGRAM} -H NODE cluster.join",)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:

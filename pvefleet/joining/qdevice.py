@@ -21,6 +21,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.qnetd import KEYS_ON_THEIR_WAY
 from pvefleet.facts.section import Section
@@ -83,8 +84,8 @@ class _QdeviceChange(Procedure[Premise]):
         return f"{PROGRAM} cluster.qdevice-status"
 
     @property
-    def qnetd_address(self) -> str:
-        return self.qnetd
+    def special_hosts(self) -> SpecialHosts:
+        return SpecialHosts(qnetd_address=self.qnetd)
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return the cluster's nodes, a node that can log in to the QNetd server, and the missing packages."""
@@ -122,8 +123,7 @@ class SetUpQdevice(_QdeviceChange):
     def nothing_to_do_reason(self) -> str:
         return f"the QDevice on {self.qnetd} already provides its vote to every node"
 
-    @property
-    def afterwards(self) -> tuple[str, ...]:
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:  # noqa: ARG002
         return (
             "The QDevice must be set up again whenever the number of nodes changes. cluster.remove handles this "
             f"automatically. To add a node: {PROGRAM} -H NODE cluster.join --redo-qdevice",

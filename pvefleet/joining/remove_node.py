@@ -30,6 +30,7 @@ from pvefleet.drain.emptying import READS, Emptied, drain_impact, emptied, empty
 from pvefleet.drain.going_down import power_off
 from pvefleet.drain.guest_verdicts import guest_verdicts
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.evidence.checks import sentence
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -165,12 +166,12 @@ class RemoveNode(Procedure[Premise]):
         return {node: OperatorStatement(sentence(node), how) for node, how in self.off}
 
     @property
-    def departing_nodes(self) -> tuple[str, ...]:
+    def special_hosts(self) -> SpecialHosts:
         """The nodes that leave before the run ends, and therefore hold neither the lease nor the run journal.
 
         A node that is drained first needs both for the drain. It releases the lease when it shuts down.
         """
-        return () if self.drain else self.nodes
+        return SpecialHosts(departing=() if self.drain else self.nodes)
 
     @property
     def optional_for_undo(self) -> tuple[str, ...]:
@@ -182,13 +183,13 @@ class RemoveNode(Procedure[Premise]):
         """The drained node, which the run powers off."""
         return self.optional_for_undo
 
-    @property
-    def confirmation(self) -> str:
-        """The text to type: the statements that the nodes are off or, without such statements, the nodes to remove."""
+    def confirmation_text(self, premise: Premise | None) -> str:  # noqa: ARG002
+        """Return the statements that the nodes are off or, without such statements, the nodes to remove."""
         return ", ".join(sentence(node) for node, _ in self.off) or f"remove {', '.join(self.nodes)}"
 
     @property
-    def afterwards(self) -> tuple[str, ...]:
+    def general_notes(self) -> tuple[str, ...]:
+        """The follow-up notes that do not depend on the premise."""
         return (
             *(
                 f"Keep {node} powered off: it must not boot on this network with its current installation. To reuse "
@@ -210,7 +211,7 @@ class RemoveNode(Procedure[Premise]):
             f"Replication jobs that targeted {self.nodes[0]} after the migration were deleted (possibly "
             f"{', '.join(jobs)}). Check the remaining jobs: {PROGRAM} replication.status"
         )
-        return (*self.afterwards, *device_later(premise), *((deleted_jobs_note,) if jobs else ()))
+        return (*self.general_notes, *device_later(premise), *((deleted_jobs_note,) if jobs else ()))
 
     @property
     def after_undo(self) -> tuple[str, ...]:

@@ -68,12 +68,12 @@ class ResetNode(Procedure[Premise]):
     def next_command(self) -> str:
         return f"{PROGRAM} -H {self.node} cluster.join"
 
-    @property
-    def confirmation(self) -> str:
+    def confirmation_text(self, premise: Premise | None) -> str:  # noqa: ARG002
         return f"reset {self.node}"
 
     @property
-    def afterwards(self) -> tuple[str, ...]:
+    def general_notes(self) -> tuple[str, ...]:
+        """The follow-up notes that do not depend on the premise."""
         keys = f"The other members' root SSH keys were removed from {self.node}, except any key used for this login."
         if self.login_keys is None:
             keys = (
@@ -86,8 +86,11 @@ class ResetNode(Procedure[Premise]):
         """Return the general notes, plus a note on a nodelist entry or QDevice that could not be removed yet."""
         if premise.untold:
             remove = f"{PROGRAM} cluster.remove {self.node}"
-            return (*self.afterwards, f"If {self.node} is still in the cluster's nodelist, run on a member: {remove}")
-        return (*self.afterwards, *(remove_node.device_later(premise.removal) if premise.removal else ()))
+            return (
+                *self.general_notes,
+                f"If {self.node} is still in the cluster's nodelist, run on a member: {remove}",
+            )
+        return (*self.general_notes, *(remove_node.device_later(premise.removal) if premise.removal else ()))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the blockers of the reset, and the configuration that the node loses."""

@@ -77,8 +77,10 @@ class ApplyJobs(Procedure[Premise]):
     def next_command(self) -> str:
         return f"{PROGRAM} replication.status"
 
-    def confirmation_text(self, premise: Premise) -> str:
+    def confirmation_text(self, premise: Premise | None) -> str:
         """Return the text to type if replicas are deleted. It states their number."""
+        if premise is None:
+            return ""
         return f"delete {count(len(premise.surplus), 'replica')}" if premise.surplus else ""
 
     def alternative_confirmations(self, premise: Premise) -> tuple[str, ...]:

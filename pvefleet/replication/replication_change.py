@@ -118,9 +118,8 @@ class DisableJob(_ChangeJob):
     def nothing_to_do_reason(self) -> str:
         return f"replication job {self.job} is already disabled"
 
-    @property
-    def afterwards(self) -> tuple[str, ...]:
-        """A reminder to enable the job again. A disabled job causes a warning until then."""
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:  # noqa: ARG002
+        """Return a reminder to enable the job again. A disabled job causes a warning until then."""
         return (f"The replica is not updated until you enable the job again: {PROGRAM} replication.enable {self.job}",)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:

@@ -50,9 +50,8 @@ class CreateJob(Procedure[Premise]):
     def next_command(self) -> str:
         return f"{PROGRAM} replication.status --watch 10"
 
-    @property
-    def afterwards(self) -> tuple[str, ...]:
-        """A note that the scheduler starts the first run."""
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:  # noqa: ARG002
+        """Return a note that the scheduler starts the first run."""
         if self.settings.disabled:
             return ()
         return ("The first replication starts within a minute and sends the guest's disks in full.",)

@@ -68,9 +68,8 @@ class DeleteJob(Procedure[Premise]):
     def next_command(self) -> str:
         return f"{PROGRAM} replication.status"
 
-    @property
-    def confirmation(self) -> str:
-        """The text to type if the replica is deleted. It contains the job ID."""
+    def confirmation_text(self, premise: Premise | None) -> str:  # noqa: ARG002
+        """Return the text to type if the replica is deleted. It contains the job ID."""
         return f"delete the replica of {self.job}" if self.how is Removal.DELETE else ""
 
     def alternative_confirmations(self, premise: Premise) -> tuple[str, ...]:  # noqa: ARG002

@@ -36,4 +36,4 @@ def test_reset_with_an_unreadable_key_says_that_the_members_keys_stay(fleet: Fle
     procedure = reset(fleet)
 
     assert procedure.login_keys is None
-    assert "pve03 still accepts the root SSH keys of the cluster members" in procedure.afterwards[-1]
+    assert "pve03 still accepts the root SSH keys of the cluster members" in procedure.general_notes[-1]
