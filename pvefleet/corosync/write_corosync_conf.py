@@ -195,8 +195,9 @@ class _Edit:
         arm = tuple(fallback.arm(name, needed + math.ceil(rearm_seconds)) for name in nodes)
         # Leave time to wait for a write that was already started, and to re-arm the timer afterwards.
         min_remaining = rearm_seconds + _LOOK + self.proving
-        yield self._step(
-            "stage",
+        yield Step(
+            id=f"stage/{version}",
+            reads=_STEP_READS,
             title=f"stage corosync.conf version {version} on all nodes: {self.edit.what}",
             # Include the gates of the write, so that an unhealthy cluster is refused before anything is staged.
             gate_reads=_ROOM,
@@ -207,28 +208,30 @@ class _Edit:
                 *preconditions,
             ),
             # Refusing is harmless before the first edit. Between two edits, it would leave the change half done.
-            patience=0.0 if self.base == self.premise.base else gate_timeout,
+            gate_timeout=0.0 if self.base == self.premise.base else gate_timeout,
             # Wait for a stale lock here, because the rollback timer would fire during a wait before the write.
             cfs_locks=(COROSYNC_CONF,),
-            apart=True,
+            parallel=True,
             act=tuple(fallback.stage(name, self.edit, self.premise.ids, connections) for name in nodes),
             done=(partial(corosync_change.staged_or_written, later=self.later),),
-            within=_SEEN,
-            until=f"cancel/{version}",
+            timeout=_SEEN,
+            restored_by=f"cancel/{version}",
         )
-        yield self._step(
-            "arm",
+        yield Step(
+            id=f"arm/{version}",
+            reads=_STEP_READS,
             title=f"arm the rollback timer for corosync.conf version {version} on all nodes",
             gate=(corosync_change.accepted, *preconditions),
-            patience=gate_timeout,
-            apart=True,
+            gate_timeout=gate_timeout,
+            parallel=True,
             act=arm,
             done=(partial(corosync_change.armed_or_written, version=version, seconds=min_remaining, later=self.later),),
-            within=_SEEN,
-            until=f"cancel/{version}",
+            timeout=_SEEN,
+            restored_by=f"cancel/{version}",
         )
-        yield self._step(
-            "write",
+        yield Step(
+            id=f"write/{version}",
+            reads=_STEP_READS,
             title=f"write corosync.conf version {version}: {self.edit.what}",
             gate_reads=_ROOM,
             gate=(
@@ -236,7 +239,7 @@ class _Edit:
                 *preconditions,
                 partial(corosync_change.armed, version=version, seconds=rearm_seconds),
             ),
-            patience=gate_timeout,
+            gate_timeout=gate_timeout,
             # Re-arm just before the write, so that the edit gets its full time however long ago the timer was armed.
             act=(*arm, self._write(self.edit.text, version, (self.base,), needed)),
             done=(partial(corosync_change.written, digests=self.later),),
@@ -249,8 +252,8 @@ class _Edit:
                 cluster_health.ha_settled,
             ),
             steady=cluster_health.ring_ids,
-            within=self.proving,
-            hold=cluster_times.cut_shows,
+            timeout=self.proving,
+            stable_for=cluster_times.cut_shows,
             undo=self._unwrite(),
             # Postpone the rollback only while it is not due and the edit has not isolated a node.
             remedy=self._reload_again(
@@ -260,8 +263,9 @@ class _Edit:
                 partial(corosync_change.armed, version=version, seconds=rearm_seconds),
             ),
         )
-        yield self._step(
-            "cancel",
+        yield Step(
+            id=f"cancel/{version}",
+            reads=_STEP_READS,
             title=f"cancel the rollback timer for corosync.conf version {version} on all nodes",
             gate=(
                 cluster_health.all_nodes_are_members,
@@ -270,19 +274,20 @@ class _Edit:
                 _links_of_record,
                 corosync_change.idle,
             ),
-            patience=gate_timeout,
-            apart=True,
+            gate_timeout=gate_timeout,
+            parallel=True,
             act=tuple(fallback.cancel(name) for name in nodes),
             done=(corosync_change.gone,),
-            within=_SEEN,
+            timeout=_SEEN,
         )
 
     def _unwrite(self) -> Step:
         text, version = serialise(self.back), self.back.config_version
         # The original content, or the content that the rollback timer restored, also counts as undone.
         equivalent = (self.base, digest(self.edit.revert), digest(text))
-        return self._step(
-            "unwrite",
+        return Step(
+            id=f"unwrite/{self.edit.version}",
+            reads=_STEP_READS,
             title=f"restore the previous corosync.conf as version {version}",
             gate=(cluster_health.everyone_read, corosync_change.everyone_writes, corosync_change.idle),
             act=(self._write(text, version, self.replaceable, 0),),
@@ -293,8 +298,8 @@ class _Edit:
                 cluster_health.one_config,
             ),
             steady=cluster_health.ring_ids,
-            within=self.proving,
-            hold=self.premise.timers.cut_shows,
+            timeout=self.proving,
+            stable_for=self.premise.timers.cut_shows,
             remedy=self._reload_again(version, digest(text), ()),
         )
 
@@ -311,9 +316,6 @@ class _Edit:
             ),
             act=(*first, reload_command(self.premise.editor)),
         )
-
-    def _step(self, kind: str, **fields: object) -> Step:
-        return Step(id=f"{kind}/{self.edit.version}", reads=_STEP_READS, **fields)  # type: ignore[arg-type]
 
     def _write(self, text: str, version: int, replaceable: tuple[str, ...], needed: int) -> Command:
         """Return the command that writes *text*. The timer must have *needed* seconds left; 0 if none is armed."""
