@@ -7,7 +7,7 @@ and a start; pmxcfs then reconnects by itself.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import ClassVar
 
@@ -19,6 +19,7 @@ from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.stored_names import stored_as
 from pvefleet.corosync import corosync_change
 from pvefleet.corosync.write_corosync_conf import digest
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
@@ -128,7 +129,7 @@ class Premise:
     text: str
     version: int
     timers: Timers
-    well: bool = False
+    well: bool = field(default=False, metadata=stored_as("well"))
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ it never prompts. An interrupted join resumes from its current state.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import partial
 from typing import ClassVar
@@ -25,6 +25,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.detached import ended
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -63,7 +64,7 @@ class Newcomer:
     pve_name: str
     key: str
     listed: bool
-    inside: bool
+    inside: bool = field(metadata=stored_as("inside"))
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ QDevice votes on every node.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
@@ -19,6 +19,7 @@ from pvefleet.cluster.verdict import Check
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.stored_names import stored_as
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.engine.special_hosts import SpecialHosts
@@ -59,9 +60,9 @@ class Premise:
     through: str
     configured: bool
     works: bool
-    lacking: tuple[str, ...]
-    server_lacks: bool
-    within: float
+    lacking: tuple[str, ...] = field(metadata=stored_as("lacking"))
+    server_lacks: bool = field(metadata=stored_as("server_lacks"))
+    within: float = field(metadata=stored_as("within"))
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,6 +25,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import READ_WHOLE
+from pvefleet.core.stored_names import stored_as
 from pvefleet.drain.checks import left_by_ha
 from pvefleet.drain.emptying import READS, Emptied, drain_impact, emptied, emptying_findings
 from pvefleet.drain.going_down import power_off
@@ -111,12 +112,12 @@ class Premise:
     leaving: tuple[Leaving, ...]
     addresses: Mapping[str, str]
     away: tuple[str, ...]
-    runs: bool
+    runs: bool = field(metadata=stored_as("runs"))
     device: str
-    within: float
+    within: float = field(metadata=stored_as("within"))
     emptied: Emptied | None = None
     jobs: tuple[Jobs, ...] = field(default=(), compare=False)
-    rests: bool = False
+    rests: bool = field(default=False, metadata=stored_as("rests"))
 
 
 def device_later(premise: Premise) -> tuple[str, ...]:

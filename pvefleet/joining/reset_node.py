@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
@@ -12,6 +12,7 @@ from pvefleet.cluster import removal
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.detached import ended
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -37,8 +38,8 @@ class Premise:
 
     storages: tuple[str, ...]
     removal: remove_node.Premise | None
-    elsewhere: tuple[int, ...] = ()
-    untold: bool = False
+    elsewhere: tuple[int, ...] = field(default=(), metadata=stored_as("elsewhere"))
+    untold: bool = field(default=False, metadata=stored_as("untold"))
 
 
 @dataclass(frozen=True, slots=True)

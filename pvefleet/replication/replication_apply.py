@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import ClassVar
 
@@ -11,6 +11,7 @@ from pvefleet.cluster.ssh_trust import strangers
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -41,7 +42,7 @@ class Premise:
     """
 
     through: str
-    made: tuple[NewJob, ...]
+    made: tuple[NewJob, ...] = field(metadata=stored_as("made"))
     changed: tuple[Changed, ...]
     surplus: tuple[OldJob, ...]
     orphans: tuple[OldJob, ...]

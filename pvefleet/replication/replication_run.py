@@ -12,6 +12,7 @@ from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ssh_trust import strangers
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -35,7 +36,7 @@ class Premise:
     place: JobPlace
     begun: int = field(compare=False)
     running: bool = field(compare=False)
-    within: float = field(compare=False)
+    within: float = field(compare=False, metadata=stored_as("within"))
 
 
 @dataclass(frozen=True, slots=True)
