@@ -1,4 +1,4 @@
-"""Snapshots on storages other than ZFS, told from the names that each type of storage gives them.
+"""Snapshots on storages other than ZFS, recognized by the naming scheme of each storage type.
 
 | storage | a snapshot ``before`` of ``vm-100-disk-0`` |
 | --- | --- |
