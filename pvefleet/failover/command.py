@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import key_of
@@ -16,9 +16,6 @@ _MINUTE, _DAY = 60.0, 86400.0
 
 if TYPE_CHECKING:
     from pvefleet.failover.salvage import Salvage
-    from pvefleet.migration.migrate import Failback, Migrate, Switchover
-
-T = TypeVar("T", "Migrate", "Switchover", "Failback")
 
 
 def failover(
@@ -65,18 +62,6 @@ def moment(text: str, *, now: float) -> float:
     raise UsageError(
         f"--died {text} is not a valid time in the past", hint="for example: --died 03:10 or --died '2026-11-18 03:10'"
     )
-
-
-def travel(fleet: Fleet, kind: type[T], *, to: str, guests: str) -> T:
-    """Return the procedure of this kind, which takes guests to the node *to*."""
-    from pvefleet.guests.selector import parse
-
-    if to or kind.name != "guest.migrate":
-        to = listed_node(fleet, "to", to, "specify the target node")
-    if not guests:
-        raise UsageError("--guests: specify the guests to move", hint="for example: --guests 100,200-220,web*")
-    parse(guests)
-    return kind(to, guests)
 
 
 def salvage(fleet: Fleet, *, node: str, guests: str) -> Salvage:
