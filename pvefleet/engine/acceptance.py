@@ -1,4 +1,4 @@
-"""Risks taken by name: which findings stand in the way of a change, and what ``--accept`` does to that."""
+"""Decide which findings block a change, and which of them the operator has accepted with ``--accept``."""
 
 from __future__ import annotations
 
@@ -21,26 +21,33 @@ SLOW_SOURCE_CODES = (TARGET_NOT_VERIFIED, REQUIRED_SOURCE_UNREAD)
 
 @dataclass(frozen=True, slots=True)
 class Accept:
-    """One ``--accept CODE[:SUBJECT]=REASON``. Without a subject it covers every one, where the kind allows that."""
+    """One ``--accept CODE[:SUBJECT]=REASON``. Without a subject it covers all subjects, if the code allows that."""
 
     code: str
     subject: str
     reason: str
 
     def covers(self, finding: Finding) -> bool:
-        """Is this about that finding?"""
+        """Check whether this option applies to *finding*."""
         every = not self.subject and not singly(self.code)
         return self.code == finding.code and (every or same_subject(self.subject, finding.subject))
 
     @property
     def key(self) -> str:
-        """As it was written, without the reason."""
+        """The option's value without the reason."""
         return f"{self.code}:{self.subject}" if self.subject else self.code
 
 
 @dataclass(frozen=True, slots=True)
 class Weighed:
-    """What the findings and the accepts amount to. A useless accept matches no finding that stands in the way."""
+    """The result of matching findings against ``--accept`` options.
+
+    Attributes:
+        taken: the risks that were accepted.
+        refusing: the findings that still block the change.
+        useless: options that match no blocking finding.
+        forbidden: options that match a finding that cannot be accepted.
+    """
 
     taken: tuple[TakenRisk, ...]
     refusing: tuple[Finding, ...]
@@ -49,7 +56,7 @@ class Weighed:
 
 
 def require_fit(weighed: Weighed) -> None:
-    """Raise UsageError for an accept that matches nothing in the way, or what cannot be accepted."""
+    """Raise UsageError if an ``--accept`` matches no blocking finding, or a finding that cannot be accepted."""
     if weighed.forbidden:
         raise UsageError(
             f"{weighed.forbidden[0].key} cannot be overridden with --accept",
@@ -68,13 +75,17 @@ def require_fit(weighed: Weighed) -> None:
 
 
 def weigh(findings: Sequence[Finding], accepts: Sequence[Accept], *, always: Collection[str] = ()) -> Weighed:
-    """Weigh findings against what the operator accepts.
+    """Match *findings* against the operator's ``--accept`` options.
 
-    A critical finding stands in the way, and so does one whose code is in *always*, or whose risk may be accepted,
-    until it is. All others are only shown.
+    A finding blocks the change if it is critical, has a code in *always*, or is acceptable, unless it has been
+    accepted. Other findings are only shown.
     """
-    refusing = [one for one in findings if one.severity is Severity.CRITICAL or one.acceptable or one.code in always]
-    taken, left = [], []
+    refusing = [
+        finding
+        for finding in findings
+        if finding.severity is Severity.CRITICAL or finding.acceptable or finding.code in always
+    ]
+    accepted, blocking = [], []
     used: set[Accept] = set()
     forbidden: list[Accept] = []
     for finding in refusing:
@@ -83,10 +94,10 @@ def weigh(findings: Sequence[Finding], accepts: Sequence[Accept], *, always: Col
             forbidden.append(match)
         if match is not None and finding.acceptable:
             used.add(match)
-            taken.append(TakenRisk(finding.code, finding.subject, match.reason))
+            accepted.append(TakenRisk(finding.code, finding.subject, match.reason))
         else:
-            left.append(finding)
-    useless = tuple(
+            blocking.append(finding)
+    unmatched = tuple(
         accept for accept in accepts if accept not in (*used, *forbidden) and accept.code not in SLOW_SOURCE_CODES
     )
-    return Weighed(tuple(taken), tuple(left), useless, tuple(forbidden))
+    return Weighed(tuple(accepted), tuple(blocking), unmatched, tuple(forbidden))

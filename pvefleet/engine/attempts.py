@@ -1,7 +1,7 @@
-"""Doing something for one of many guests: one for which it fails is noted on the node, and keeps none of the others.
+"""Run a command for one of many guests, so that a failure is recorded on the node and does not stop the others.
 
-The note stands among the node's detached tasks, where the facts find it. It is there from before the command begins
-until that has ended well: what is cut short has failed as well.
+The record is stored with the node's detached tasks, where a poll finds it. It exists from before the command starts
+until the command has succeeded, so an interrupted command also counts as failed.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ note() {{
   mkdir -p "{FOLDER}/$1" && read -r process </proc/self/stat && echo "$process" >"{FOLDER}/$1/{STAT}"
 }}
 """
-"""For scripts that do something for many guests at once: ``note NAME`` begins a note."""
+"""Defines ``note NAME``, which creates such a record, for scripts that handle many guests at once."""
 
 _ATTEMPT = f"""\
 set -u
@@ -34,7 +34,7 @@ exit "$said"
 
 
 def attempt(node: str, name: str, argv: Sequence[str], *, seconds: float, note: str = "") -> Command:
-    """Return the command that tries *argv* for one guest, and leaves a note called *name* where that fails."""
+    """Return a command that runs *argv* for one guest and leaves a task record called *name* if it fails."""
     return Command(
         node, ("/bin/sh", "-c", _ATTEMPT, "pvefleet-attempt", name, *argv), seconds, note=note or " ".join(argv)
     )

@@ -1,8 +1,8 @@
-"""Runs on a node, by its own python3: keeps a copy of what makes the node a member of its cluster. Stdlib alone.
+"""Back up a node's cluster configuration. This source is sent to the node's python3; use only the standard library.
 
-pmxcfs is not asked, it may hang or be gone: /etc/pve is taken out of a consistent copy of its database. A backup has
-its name once it is whole; the last ten are kept, and besides them the last ten before a node was removed: it may be
-missed long after.
+pmxcfs may be hung or stopped, so /etc/pve is extracted from a consistent copy of its database. A backup gets its final
+name only when it is complete. The last ten backups are kept, plus the last ten made before a node was removed, because
+such a backup may be needed much later.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ SETTINGS = ("etc/corosync", "etc/network", "etc/hosts", "etc/hostname", "etc/res
 KEPT = 10
 REMOVAL = "cluster.remove"
 _IDENTITY = ("etc/corosync/authkey", "etc/pve/pve-root-ca.pem")
-"""What tells one cluster from another: the key, and before there is one, the certificate authority."""
+"""The files that identify a cluster: the corosync key or, if there is none yet, the CA certificate."""
 _ROOT, _IS_FOLDER = 0, 4
-"""The inode of the top directory, and the type of a directory, in pmxcfs's database."""
+"""The inode of the root directory, and the type code of a directory, in the pmxcfs database."""
 
 RESTORE = """\
 Configuration backup of {node}, made before {reason}.
@@ -75,31 +75,31 @@ While the other nodes are powered off, the node is not quorate. To regain quorum
 
 
 def keep(name: str, reason: str, *, root: Path = Path("/")) -> dict[str, object]:
-    """Make a backup called *name*, and return what it is. Later names have to sort behind earlier ones."""
+    """Make a backup called *name*, and return its description. Later names must sort after earlier names."""
     backups = root / FOLDER.relative_to("/")
-    for folder in (backups.parent, backups):
-        folder.mkdir(mode=0o700, exist_ok=True)
+    for directory in (backups.parent, backups):
+        directory.mkdir(mode=0o700, exist_ok=True)
     with (backups / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        for left in backups.glob("*.new"):
-            shutil.rmtree(left)
+        for leftover in backups.glob("*.new"):
+            shutil.rmtree(leftover)
         try:
-            about = _make(root, backups / f"{name}.new", reason)
+            manifest = _make(root, backups / f"{name}.new", reason)
         except BaseException:
-            # On a full disk pmxcfs needs the room more than half a backup does.
+            # On a full disk, pmxcfs needs the space more than an incomplete backup does.
             shutil.rmtree(backups / f"{name}.new", ignore_errors=True)
             raise
         (backups / f"{name}.new").rename(backups / name)
         _sync(backups)
-        made = sorted(path for path in backups.iterdir() if re.match(r"\d{8}-", path.name))
-        removals = [path for path in made if _reason(path) == REMOVAL]
-        for old in (*removals[:-KEPT], *[path for path in made if path not in removals][:-KEPT]):
+        existing = sorted(path for path in backups.iterdir() if re.match(r"\d{8}-", path.name))
+        removals = [path for path in existing if _reason(path) == REMOVAL]
+        for old in (*removals[:-KEPT], *[path for path in existing if path not in removals][:-KEPT]):
             shutil.rmtree(old)
-    return about
+    return manifest
 
 
 def _reason(backup: Path) -> str:
-    """Return what a backup was made before; empty where it does not say."""
+    """Return the command before which a backup was made, or an empty string if the manifest is unreadable."""
     try:
         return str(json.loads((backup / "manifest.json").read_text(encoding="utf-8"))["reason"])
     except (OSError, ValueError, KeyError):
@@ -108,7 +108,7 @@ def _reason(backup: Path) -> str:
 
 def _make(root: Path, made: Path, reason: str) -> dict[str, object]:
     made.mkdir(mode=0o700)
-    # It takes as long as all the rest.
+    # pveversion takes as long as the whole backup, so run it in the background.
     release = _asked("pveversion")
     version = _copy_database(root / DATABASE.relative_to("/"), made / "config.db")
     _unpack(made / "config.db", made / "etc/pve")
@@ -122,7 +122,7 @@ def _make(root: Path, made: Path, reason: str) -> dict[str, object]:
     )
     files = {str(path.relative_to(made)): path for path in sorted(made.rglob("*")) if path.is_file()}
     size = sum(path.stat().st_size for path in files.values())
-    about: dict[str, object] = {
+    manifest: dict[str, object] = {
         "format": 1,
         "name": made.name.removesuffix(".new"),
         "node": os.uname().nodename.partition(".")[0],
@@ -132,10 +132,10 @@ def _make(root: Path, made: Path, reason: str) -> dict[str, object]:
         "fingerprint": ":".join(identity.values()),
     }
     sums = {path: _digest(file) for path, file in files.items()}
-    (made / "manifest.json").write_text(json.dumps(about | {"files": sums}, indent=1) + "\n", encoding="utf-8")
+    (made / "manifest.json").write_text(json.dumps(manifest | {"files": sums}, indent=1) + "\n", encoding="utf-8")
     for name in ("config.db", "manifest.json"):
         _sync(made / name)
-    return about | {"files": len(files), "bytes": size}
+    return manifest | {"files": len(files), "bytes": size}
 
 
 def _digest(file: Path) -> str:
@@ -147,24 +147,24 @@ def _copy_database(source: Path, target: Path) -> int:
     live = sqlite3.connect(f"file:{source}?mode=ro", uri=True, timeout=10)
     with closing(live), closing(sqlite3.connect(target)) as copy:
         live.backup(copy)
-        # One file, without a log beside it.
+        # Make the copy a single file, without a write-ahead log.
         copy.execute("PRAGMA journal_mode=DELETE")
-        (said,) = copy.execute("PRAGMA quick_check(1)").fetchone()
-        if said != "ok":
-            raise sqlite3.DatabaseError(f"{source} is corrupt: {said}")
+        (result,) = copy.execute("PRAGMA quick_check(1)").fetchone()
+        if result != "ok":
+            raise sqlite3.DatabaseError(f"{source} is corrupt: {result}")
         (version,) = copy.execute("SELECT max(version) FROM tree").fetchone()
         return int(version or 0)
 
 
 def _unpack(database: Path, target: Path) -> None:
-    """Write the files that pmxcfs's database holds."""
+    """Extract the files from a pmxcfs database into *target*."""
     with closing(sqlite3.connect(database)) as copy:
         rows = copy.execute("SELECT inode, parent, type, name, data FROM tree WHERE inode != ?", (_ROOT,)).fetchall()
-    above = {inode: (parent, name) for inode, parent, _, name, _ in rows}
+    parents = {inode: (parent, name) for inode, parent, _, name, _ in rows}
 
     def parts(inode: int) -> Iterator[str]:
         while inode != _ROOT:
-            inode, name = above[inode]
+            inode, name = parents[inode]
             yield name
 
     target.mkdir(parents=True)
@@ -186,7 +186,7 @@ def _copy(source: Path, target: Path) -> None:
 
 
 def _asked(program: str) -> subprocess.Popen[str] | None:
-    """Start a program that says one thing; None where there is none."""
+    """Start *program* with its output captured. Return None if it cannot be started."""
     try:
         return subprocess.Popen([program], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
     except OSError:
@@ -194,7 +194,7 @@ def _asked(program: str) -> subprocess.Popen[str] | None:
 
 
 def _answer(asked: subprocess.Popen[str] | None) -> str:
-    """Return what it says; nothing where that takes too long."""
+    """Return the output of a started program, or an empty string if it times out."""
     if asked is None:
         return ""
     try:

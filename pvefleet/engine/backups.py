@@ -1,4 +1,4 @@
-"""The backup before a risky change: every reached node keeps one, named after the run, before the first step."""
+"""The backup before a risky change. Every reachable node makes one, named after the run, before the first step."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ _CALL = "import sys\nprint(json.dumps(keep(sys.argv[1], sys.argv[2])))\n"
 
 
 def program() -> str:
-    """Return what a node's python3 runs; arguments: the backup's name and what it is made before."""
-    # It loads what only a node needs: SQLite, for one.
+    """Return the Python program that makes the backup on a node. Its arguments are the backup's name and reason."""
+    # Imported late, because it loads modules that only a node needs, such as sqlite3.
     from pvefleet.engine import backup_on_node
 
     return getsource(backup_on_node) + _CALL
 
 
 def keep(procedure: Procedure[Any], site: RunContext, mine: Lease, holders: Sequence[Node]) -> None:
-    """Have every holder of the lease back up its configuration; raise Refused where one cannot."""
+    """Back up the configuration of every node that holds the lease. Raise Refused if a backup fails."""
     text = guard.backup(program())
 
     def work(node: Node) -> CommandResult:
@@ -45,7 +45,7 @@ def keep(procedure: Procedure[Any], site: RunContext, mine: Lease, holders: Sequ
 
 
 def note(run: str) -> str:
-    """Return where the backups of a run are, for its report."""
+    """Return the note for a run's report that says where its backups are."""
     from pvefleet.engine import backup_on_node
 
     return f"configuration backup on each node: {backup_on_node.FOLDER}/{run}"

@@ -1,6 +1,6 @@
-"""Options and premises as JSON and back, strictly: what a journal says must fit the types, or it is refused.
+"""Convert options and premises to and from JSON. Decoding is strict: data that does not match the types is rejected.
 
-What an older version did not know yet takes its default, which means what was before.
+A field that an older version did not write gets its default, which must preserve that version's behavior.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ T = TypeVar("T")
 
 
 class BadJournal(ValueError):
-    """A journal does not fit the procedure: another version wrote it, or it is damaged."""
+    """A journal does not match the procedure, because another version wrote it or it is damaged."""
 
 
 def encode(value: Any) -> Any:
-    """Return *value* as what ``json.dumps`` takes: dataclasses by stored key, tuples and sorted sets as lists."""
+    """Convert *value* for ``json.dumps``: dataclasses by stored key, and tuples and sorted sets as lists."""
     if value is None or isinstance(value, str | bool | int | float):
         return value.value if isinstance(value, Enum) else value
     if is_dataclass(value) and not isinstance(value, type):
@@ -38,7 +38,7 @@ def encode(value: Any) -> Any:
 
 
 def decode(kind: type[T], data: Any) -> T:
-    """Return the value of type *kind* that *data* stands for; raise BadJournal where it does not fit."""
+    """Convert JSON *data* to a value of type *kind*. Raise BadJournal if it does not match."""
     value: T = _decode(kind, data, kind.__name__)
     return value
 
@@ -85,9 +85,11 @@ def _one_of(kinds: tuple[Any, ...], data: Any, where: str) -> Any:
 def _collection(origin: type, kinds: tuple[Any, ...], data: Any, where: str) -> Any:
     _want(isinstance(data, list), where, "a list", data)
     if origin is frozenset or (len(kinds) == 2 and kinds[1] is Ellipsis):
-        return origin(_decode(kinds[0], item, f"{where}[{at}]") for at, item in enumerate(data))
+        return origin(_decode(kinds[0], item, f"{where}[{index}]") for index, item in enumerate(data))
     _want(len(data) == len(kinds), where, f"{len(kinds)} values", data)
-    return tuple(_decode(kind, item, f"{where}[{at}]") for at, (kind, item) in enumerate(zip(kinds, data, strict=True)))
+    return tuple(
+        _decode(kind, item, f"{where}[{index}]") for index, (kind, item) in enumerate(zip(kinds, data, strict=True))
+    )
 
 
 def _record(kind: Any, data: Any, where: str) -> Any:

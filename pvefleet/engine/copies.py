@@ -1,6 +1,6 @@
-"""The copies of journals: on every node that holds a run's lease, and on this machine. Any one is enough to go on.
+"""Read and write the copies of run journals. Each lease holder and this host has one; any copy is enough to resume.
 
-This machine may have those of several clusters, of one name even. Whose a run is, its fingerprint says.
+This host may have journals of several clusters, even with the same name. The fingerprint identifies a run's cluster.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ _SECONDS = 15.0
 _CLUSTER = re.compile(rb'"cluster":"([^"]*)"(?:,"fingerprint":\{"authkey":"([0-9a-f]*)")?')
 _BEGINNING = 1024
 _AT_WORK = "at-work"
-"""Locked in a run's folder on this machine by the process that works on the run."""
+"""A file in a run's local directory, locked by the process that is executing the run."""
 _OURS = Judgement(Whose.OURS)
 
 
 @dataclass(frozen=True, slots=True)
 class HeldLease:
-    """The lease as one node has it."""
+    """The lease as stored on one node."""
 
     node: str
     run: str
@@ -46,7 +46,7 @@ class HeldLease:
 
 @dataclass(frozen=True, slots=True)
 class KnownRun:
-    """One run, as all copies that were read know it together, and whether it is of the cluster looked at."""
+    """One run, merged from all copies that were read. *judgement* says whether it belongs to this cluster."""
 
     header: Header
     entries: tuple[Entry, ...]
@@ -54,25 +54,25 @@ class KnownRun:
 
     @property
     def closed(self) -> bool:
-        """Is it over?"""
+        """Whether the run is closed."""
         return state(self.entries) in CLOSED
 
     @property
     def of_runbook(self) -> bool:
-        """Does it follow a runbook? Then it has no lease: the changes that it makes are runs of their own."""
+        """Whether the run follows a runbook. Such a run has no lease, because each of its changes is a separate run."""
         return self.header.procedure == RUNBOOK
 
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """Everything that is known of runs.
+    """All runs and leases that were found.
 
     Attributes:
-        runs: this cluster's, and those that may be, newest first.
-        unread: nodes that were not asked, with the reason.
-        damaged: copies that could not be read, ``where: why``.
-        strangers: other clusters' runs.
-        brought: leases that nodes have brought from other clusters.
+        runs: the runs that belong or may belong to this cluster, newest first.
+        unread: nodes that could not be read, with the reason.
+        damaged: copies that could not be parsed, as ``location: reason``.
+        strangers: runs of other clusters.
+        brought: leases that nodes still hold from another cluster.
     """
 
     runs: tuple[KnownRun, ...]
@@ -84,7 +84,7 @@ class Known:
 
 
 def look(site: RunContext, run: str = "") -> Known:
-    """Read the copies of all runs, or of the one named, on all nodes and on this machine."""
+    """Read the journals of all runs, or only of *run*, from all nodes and from this host."""
     nonce = site.time.nonce()
 
     def read(node: Node) -> str:
@@ -114,46 +114,52 @@ def look(site: RunContext, run: str = "") -> Known:
                 leases.append(HeldLease(outcome.node, held, number, owner, read_fingerprint(cluster)))
             else:
                 texts.append((outcome.node, kind, name, text))
-    for where, kind, name, said in texts:
+    for location, kind, name, content in texts:
         try:
-            if said is None:
+            if content is None:
                 raise BadJournal("the journal could not be read")
             if kind == "run":
-                if not said.isascii():
+                if not content.isascii():
                     raise BadJournal("the journal header is corrupt")
-                header = read_header(said)
-                # A copy that was away when somebody said which cluster the run is of does not know it.
+                header = read_header(content)
+                # A copy lacks the fingerprint if its node was offline when the operator assigned the run to a cluster.
                 if name not in headers or not headers[name].fingerprint.known:
                     headers[name] = header
                 holders.setdefault(name, {}).update(dict.fromkeys(header.nodes))
             else:
-                copies.setdefault(name, []).append(read_entries(said))
+                copies.setdefault(name, []).append(read_entries(content))
         except BadJournal as error:
-            damaged.append(f"{where}: run {name}: {error}")
-    traces: dict[str, set[str]] = {}
-    for where, name in (*((where, name) for where, _, name, _ in texts), *((one.node, one.run) for one in leases)):
-        traces.setdefault(name, set()).add(where)
+            damaged.append(f"{location}: run {name}: {error}")
+    locations: dict[str, set[str]] = {}
+    for location, name in (
+        *((location, name) for location, _, name, _ in texts),
+        *((held.node, held.run) for held in leases),
+    ):
+        locations.setdefault(name, set()).add(location)
     known = []
     for name, header in sorted(headers.items(), reverse=True):
-        there = KnownRun(header, merge(copies.get(name, ())))
-        judgement = _judge(there, site, clusters, traces[name])
+        known_run = KnownRun(header, merge(copies.get(name, ())))
+        judgement = _judge(known_run, site, clusters, locations[name])
         if judgement.whose is Whose.OURS:
             # A node that got the lease after the run had started may be missing from some copies of the header, or all.
             late = [held.node for held in leases if held.run == name and not _is_brought(held, clusters, ())]
-            there = replace(there, header=replace(header, nodes=tuple(holders[name] | dict.fromkeys(late))))
-        known.append(replace(there, judgement=judgement))
-    ours = tuple(one for one in known if one.judgement.whose is not Whose.ANOTHER)
-    strangers = tuple(one for one in known if one.judgement.whose is Whose.ANOTHER)
-    others = {one.header.id for one in strangers}
-    stray = [one for one in leases if all(one.run != run.header.id for run in ours)]
-    brought = tuple(one for one in stray if _is_brought(one, clusters, others))
-    return Known(ours, tuple(leases), tuple(unread), tuple(damaged), strangers, brought)
+            known_run = replace(known_run, header=replace(header, nodes=tuple(holders[name] | dict.fromkeys(late))))
+        known.append(replace(known_run, judgement=judgement))
+    own_runs = tuple(known_run for known_run in known if known_run.judgement.whose is not Whose.ANOTHER)
+    foreign_runs = tuple(known_run for known_run in known if known_run.judgement.whose is Whose.ANOTHER)
+    foreign_ids = {known_run.header.id for known_run in foreign_runs}
+    orphaned = [held for held in leases if all(held.run != known_run.header.id for known_run in own_runs)]
+    foreign_leases = tuple(held for held in orphaned if _is_brought(held, clusters, foreign_ids))
+    return Known(own_runs, tuple(leases), tuple(unread), tuple(damaged), foreign_runs, foreign_leases)
 
 
 def _judge(
     run: KnownRun, site: RunContext, clusters: Mapping[str, ClusterFingerprint], traces: Collection[str]
 ) -> Judgement:
-    """Return whether a run is of this cluster. *clusters* says which one each node is in, *traces* who has the run."""
+    """Decide whether a run belongs to this cluster.
+
+    *clusters* has each node's fingerprint, and *traces* names the hosts that have the run's journal or lease.
+    """
     header = run.header
     judgement = judge(header.fingerprint, clusters, header.nodes)
     if judgement.whose is not Whose.NOT_KNOWN:
@@ -170,13 +176,13 @@ def _judge(
 
 
 def _is_brought(held: HeldLease, clusters: Mapping[str, ClusterFingerprint], strangers: Collection[str]) -> bool:
-    """Is a lease another cluster's, and the node that has it no longer in that one?"""
+    """Check whether a lease was taken in another cluster, which its node has since left."""
     own = judge(held.cluster, {held.node: clusters.get(held.node, UNSAID)}, (held.node,)).whose
     return own is Whose.ANOTHER or (own is Whose.NOT_KNOWN and held.run in strangers)
 
 
 def _parts(text: str, nonce: str) -> Iterator[tuple[str, str, str]]:
-    """Yield kind (``cluster``, ``lease``, ``run``, ``journal``), run and text of what a node printed."""
+    """Split a node's output into its kind (``cluster``, ``lease``, ``run`` or ``journal``), run id and text."""
     pieces = re.split(rf"^@{re.escape(nonce)} (\w+)\n", text, flags=re.MULTILINE)
     for kind, body in zip(pieces[1::2], pieces[2::2], strict=True):
         if kind == "file":
@@ -188,30 +194,30 @@ def _parts(text: str, nonce: str) -> Iterator[tuple[str, str, str]]:
 
 
 def _here(folder: Path, run: str) -> Iterator[tuple[str, str, str, str | None]]:
-    """Yield place, kind, run and text of what this machine keeps; None where it cannot be read."""
-    for place in sorted(header.parent for header in folder.glob(f"{run or '*'}/header")):
-        for kind, file in (("run", place / "header"), ("journal", place / "journal")):
+    """Yield the location, kind, run id and text of each local file. The text is None if the file is unreadable."""
+    for run_dir in sorted(header.parent for header in folder.glob(f"{run or '*'}/header")):
+        for kind, file in (("run", run_dir / "header"), ("journal", run_dir / "journal")):
             try:
-                yield "this workstation", kind, place.name, file.read_text(encoding="utf-8", errors="replace")
+                yield "this workstation", kind, run_dir.name, file.read_text(encoding="utf-8", errors="replace")
             except FileNotFoundError:
                 continue
             except OSError:
-                yield "this workstation", kind, place.name, None
+                yield "this workstation", kind, run_dir.name, None
 
 
 def keep_header(folder: Path, header: Header) -> None:
-    """Write a run's header into this machine's folder, and let go of old runs that are over, for each cluster apart."""
-    place = folder / header.id
-    place.mkdir(parents=True, exist_ok=True, mode=0o700)
-    (place / "header.new").unlink(missing_ok=True)
-    _append(place / "header.new", f"{header.line}\n")
-    (place / "header.new").replace(place / "header")
-    every = sorted(folder.iterdir(), reverse=True)
+    """Write a run's header to the local directory, and prune old closed runs separately for each cluster."""
+    run_dir = folder / header.id
+    run_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
+    (run_dir / "header.new").unlink(missing_ok=True)
+    _append(run_dir / "header.new", f"{header.line}\n")
+    (run_dir / "header.new").replace(run_dir / "header")
+    run_dirs = sorted(folder.iterdir(), reverse=True)
     counted: Counter[bytes] = Counter()
-    for number, old in enumerate(every if len(every) > guard.KEPT else (), 1):
+    for number, old in enumerate(run_dirs if len(run_dirs) > guard.KEPT else (), 1):
         counted[cluster := _cluster(old)] += 1
         journal = old / "journal"
-        # One that was begun elsewhere has no header here.
+        # A run that was started on another host has no local header.
         newer = counted[cluster] if cluster else number
         with suppress(OSError):
             if newer > guard.KEPT and re.search(OVER.encode(), journal.read_bytes()):
@@ -219,36 +225,36 @@ def keep_header(folder: Path, header: Header) -> None:
 
 
 def _cluster(run: Path) -> bytes:
-    """Return what tells the cluster of a run from others, by the beginning of its header."""
+    """Return the name and key of a run's cluster, read from the start of its header."""
     with suppress(OSError), (run / "header").open("rb") as file:
-        told = _CLUSTER.search(file.read(_BEGINNING))
-        return b" ".join(told.groups(b"")) if told else b""
+        match = _CLUSTER.search(file.read(_BEGINNING))
+        return b" ".join(match.groups(b"")) if match else b""
     return b""
 
 
 def keep(folder: Path, run: str, entries: Sequence[Entry]) -> None:
-    """Append entries to this machine's copy of a run's journal; they are on disk when this returns."""
-    place = folder / run
-    place.mkdir(parents=True, exist_ok=True, mode=0o700)
-    _append(place / "journal", "".join(f"{entry.line}\n" for entry in entries))
+    """Append entries to the local copy of a run's journal, and sync them to disk."""
+    run_dir = folder / run
+    run_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
+    _append(run_dir / "journal", "".join(f"{entry.line}\n" for entry in entries))
 
 
 @contextmanager
 def at_work(folder: Path, run: str) -> Iterator[None]:
-    """Let other processes on this machine see that one works on the run, for as long as it lives."""
-    place = folder / run
+    """Mark the run as active for other processes on this host, until the block or the process ends."""
+    run_dir = folder / run
     with ExitStack() as held:
-        # Where an older process of the same run stands still, it has the file: then both are seen as one. Where nothing
-        # can be written, nobody sees it.
+        # If a stalled older process of the same run holds the lock, the run is already marked. If the directory is not
+        # writable, the run stays unmarked.
         with suppress(OSError):
-            place.mkdir(parents=True, exist_ok=True, mode=0o700)
-            file = held.enter_context((place / _AT_WORK).open("a"))
+            run_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
+            file = held.enter_context((run_dir / _AT_WORK).open("a"))
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         yield
 
 
 def worked_on(folder: Path, run: str) -> bool | None:
-    """Does a process of this machine work on the run? None where none of this machine ever did, as far as is known."""
+    """Check whether a process on this host is executing the run. Return None if none is known to have done so."""
     try:
         with (folder / run / _AT_WORK).open() as file:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -260,7 +266,7 @@ def worked_on(folder: Path, run: str) -> bool | None:
 
 
 def broken_off(folder: Path, run: str) -> bool:
-    """Is it certain that whoever worked on the run was a process of this machine, and has ended?"""
+    """Check that the run was executed by a process on this host, and that this process has exited."""
     return worked_on(folder, run) is False
 
 

@@ -1,8 +1,8 @@
-"""Starting a long native command detached: a unit of the node's own, which neither our connection nor pmxcfs ends.
+"""Run a long native command as a transient systemd unit, which survives a lost connection and a pmxcfs restart.
 
-Proxmox VE ends a task whose reader has gone at the next line it prints. Under a unit it always finishes, and
-:mod:`pvefleet.facts.detached` tells how: a step that starts one is done by what the world shows, and gives up at once
-where :func:`pvefleet.cluster.detached_tasks.not_failed` says that it has failed.
+Proxmox VE aborts a task at its next output line if the reader has disappeared. In a unit the task always finishes, and
+:mod:`pvefleet.facts.detached` reads the result. The step's own checks decide about success; with
+:func:`pvefleet.cluster.detached_tasks.not_failed` the step stops waiting as soon as the task has failed.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from pvefleet.facts.detached import FOLDER, UNIT
 
 _START_SECONDS = 20.0
 _WATCH_SECONDS = 5.0
-"""So often an operator is told what a task says meanwhile."""
+"""Maximum seconds that a watch command waits, and so the interval at which a task's progress is reported."""
 _PAUSE_SECONDS = 0.05
 
-# A unit has no HOME, which ssh-copy-id and others want. No word may begin with $, or have $$ or ${: systemd would take
-# it for its own.
+# A unit has no HOME, which ssh-copy-id and other programs need. No argument may begin with $ or contain $$ or ${,
+# because systemd would expand it.
 _RUN = """\
 dir=$1 in=$2
 shift 2
@@ -42,7 +42,7 @@ in=/dev/null
 if [ "$typed" = yes ]; then in=$dir/in; mkfifo "$in"; fi
 systemd-run --quiet --collect --unit="$unit" --property=WorkingDirectory=/root --property=RuntimeMaxSec="$seconds" \\
   /bin/sh -c "$run" "$unit" "$dir" "$in" "$@"
-# Through a pipe without a file behind it: what is typed is never on a disk.
+# Pass the secret through a FIFO, so that it is never written to disk.
 if [ "$typed" = yes ]; then timeout 10 /bin/sh -c 'cat >"$1"' "$unit" "$in"; rm "$in"; fi
 """
 
@@ -59,26 +59,26 @@ done
 
 
 def start(node: str, task: str, argv: Sequence[str], *, seconds: float, typed: str = "", note: str = "") -> Command:
-    """Return the command that starts a detached one, and refuses where an earlier attempt of it still runs.
+    """Return the command that starts *argv* as a detached task. It refuses if an earlier attempt is still running.
 
-    The *task* is its name on that node: letters, digits, dashes. *typed* names what an operator types for its standard
-    input.
+    *task* is the task's name on the node and consists of letters, digits and dashes. *typed* names a secret that the
+    operator enters and that becomes the standard input.
     """
-    if any(word.startswith("$") or "${" in word or "$$" in word for word in argv):
+    if any(argument.startswith("$") or "${" in argument or "$$" in argument for argument in argv):
         raise ValueError(f"systemd would change a word of {argv[0]}: it begins with $, or has $$ or ${{")
-    words = (task, f"{seconds:.0f}", "yes" if typed else "no", _RUN, *argv)
-    whole = ("/bin/sh", "-c", _START, "pvefleet-start", *words)
-    return Command(node, whole, _START_SECONDS, note=note or " ".join(argv), may_refuse=True, stdin_prompt=typed)
+    arguments = (task, f"{seconds:.0f}", "yes" if typed else "no", _RUN, *argv)
+    script_argv = ("/bin/sh", "-c", _START, "pvefleet-start", *arguments)
+    return Command(node, script_argv, _START_SECONDS, note=note or " ".join(argv), may_refuse=True, stdin_prompt=typed)
 
 
 def ended(node: str, task: str, *, writable: bool = False) -> Command:
-    """Return the command that waits some seconds for a detached one to end, and for a *writable* /etc/pve if asked."""
+    """Return a watch command that waits a few seconds for a task to end and, with *writable*, for /etc/pve too."""
     tries = f"{_WATCH_SECONDS / _PAUSE_SECONDS:.0f}"
     argv = ("/bin/sh", "-c", _ENDED, "pvefleet-ended", task, tries, "yes" if writable else "")
     return Command(node, argv, 2 * _WATCH_SECONDS)
 
 
 def queue_ended(node: str) -> Command:
-    """Return the command that waits some seconds for the end of all queued commands of a node."""
+    """Return a watch command that waits a few seconds for all queued commands on a node to end."""
     argv = ("flock", "-w", f"{_WATCH_SECONDS:g}", f"{FOLDER}/{RUNNING}", "true")
     return Command(node, argv, 2 * _WATCH_SECONDS)

@@ -1,7 +1,7 @@
-"""The engine's heart: what happens to a lane's steps, as a generator of effects. No I/O, no clock, no ``finally``.
+"""The state machine that executes a lane's steps, as a generator of effects. No I/O, no clock and no ``finally``.
 
-Whoever drives it answers each effect: with facts, with a verdict, or with nothing. It can stop at any effect for ever;
-another driver goes on from the journal.
+The caller performs each effect and sends back the result: facts, a verdict or None. The caller may be killed at any
+effect; another process then continues from the journal.
 """
 
 from __future__ import annotations
@@ -17,35 +17,35 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 
 _PAUSES = (0.0, 1.0, 3.0, 9.0, 27.0)
-"""Seconds for which a gate has to hold before each attempt at a step whose commands came to nothing."""
+"""For each attempt at a step that failed transiently: seconds for which the gate must pass before the attempt."""
 
 
 class Phase(StrEnum):
-    """What the journal says of a step."""
+    """The state of a step, as recorded in the journal."""
 
     INTENT = "intent"
-    """It is about to act, or acts."""
+    """The commands are about to run, or are running."""
     RESULT = "result"
-    """Its commands have ended; what became of it is not judged yet."""
+    """The commands have ended, but their effect has not been verified yet."""
     DONE = "done"
-    """It has acted, and the world shows it."""
+    """The step has acted, and its checks pass."""
     ALREADY = "already"
-    """The world showed its effect before it acted."""
+    """The step was skipped, because its effect already existed."""
     REFUSED = "refused"
-    """A gate did not hold; it has not acted."""
+    """The gate failed, and the step has not acted."""
     STUCK = "stuck"
-    """It has acted, and the world did not show it in time."""
+    """The step has acted, but its checks did not pass in time."""
     PAUSED = "paused"
-    """It was asked to stop before this step."""
+    """A pause was requested before the step acted."""
 
 
 ENDED = frozenset({Phase.DONE, Phase.ALREADY})
-"""The phases after which a step is over for good."""
+"""The phases in which a step is complete."""
 
 
 @dataclass(frozen=True, slots=True)
 class Observe:
-    """Read facts. Answered by them; with *recent* those of a moment ago are good enough."""
+    """Effect: poll the cluster and send back the facts. With *recent*, a poll from a moment ago is good enough."""
 
     step: Step
     reads: Reads
@@ -54,9 +54,10 @@ class Observe:
 
 @dataclass(frozen=True, slots=True)
 class Act:
-    """Journal the intent and run the step's commands. Answered when they have ended or their outcome is unknown.
+    """Effect: journal the intent and run the step's commands, until they end or their outcome is unknown.
 
-    The answer is None, why nothing was run, or what a command that failed said: the world decides what that means.
+    The result is None, :class:`NotRun` or :class:`Failed`. A failed command alone does not fail the step: its checks
+    decide.
     """
 
     step: Step
@@ -64,9 +65,9 @@ class Act:
 
 @dataclass(frozen=True, slots=True)
 class Settle:
-    """Poll until all checks hold and have held for the step's time. Answered by the last verdict.
+    """Effect: poll until all checks have passed for the step's ``stable_for``, and send back the last verdict.
 
-    *ahead* is what the next step looks at first: a look that may be the last one serves it as well.
+    *ahead* holds the sections that the next step needs first. A poll that may be the last one reads these too.
     """
 
     step: Step
@@ -76,7 +77,7 @@ class Settle:
 
 @dataclass(frozen=True, slots=True)
 class Await:
-    """Poll the step's gate until it holds for a while, or its patience is at its end. Answered by the last verdict."""
+    """Effect: poll until the gate has passed for *hold* seconds or ``gate_timeout`` expires; send back the verdict."""
 
     step: Step
     hold: float
@@ -84,7 +85,7 @@ class Await:
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """Journal what became of a step."""
+    """Effect: journal the outcome of a step."""
 
     step: Step
     phase: Phase
@@ -96,7 +97,13 @@ Effect = Observe | Act | Settle | Await | Record
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """What a journal says of earlier attempts: which steps may be under way, have acted or may have, and are over."""
+    """The step ids of earlier attempts, according to the journal.
+
+    Attributes:
+        begun: steps whose commands may still be running.
+        acted: steps that have acted, or may have.
+        ended: steps that are complete.
+    """
 
     begun: frozenset[str] = frozenset()
     acted: frozenset[str] = frozenset()
@@ -105,7 +112,7 @@ class History:
 
 @dataclass(frozen=True, slots=True)
 class Stopped:
-    """Where and why a lane did not reach its end: REFUSED, STUCK or PAUSED."""
+    """The step at which a lane stopped, and why. The phase is REFUSED, STUCK or PAUSED."""
 
     step: Step
     phase: Phase
@@ -113,15 +120,15 @@ class Stopped:
 
 
 class NotRun(str):
-    """Why a step's commands were not run: the answer to :class:`Act` in place of None."""
+    """A result of :class:`Act`: the reason why the step's commands were not run."""
 
 
 class Pausing(NotRun):
-    """Nothing was run, because somebody asked for a pause."""
+    """Nothing was run, because a pause was requested."""
 
 
 class Declined(NotRun):
-    """A command has looked and not acted, and says why: so has the step, whatever was prepared for it."""
+    """A script refused to act, for this reason. The step counts as not run, even if earlier commands prepared it."""
 
 
 class Delayed(NotRun):
@@ -129,30 +136,30 @@ class Delayed(NotRun):
 
 
 class Failed(str):
-    """A command failed, with these words: the answer to :class:`Act` in place of None."""
+    """A result of :class:`Act`: the error message of a command that failed."""
 
 
 def drive(lane: Lane, history: History) -> Generator[Effect, Any, Stopped | None]:
-    """Yield the effects of a lane in order, and return where it stopped, or None at its end.
+    """Yield the effects of a lane in order. Return where the lane stopped, or None if it completed.
 
-    A step with an intent and no end is waited for before it is judged: its commands may still be under way. One that
-    has ended is left alone as long as the world shows its effect. One whose effect is put back again later is over once
-    the putting back has begun, whatever the world shows.
+    On resume, a step with an intent but no outcome is waited for first, because its commands may still be running.
+    A completed step is skipped as long as its ``done`` checks pass. A step with ``restored_by`` is skipped regardless
+    of its checks once the restoring step has started.
     """
-    over = history.acted | history.ended
-    wanted = [step for step in lane.steps if not (step.restored_by and step.restored_by in over)]
-    wanted = [step for step in wanted if not (step.trust_journal and step.id in history.ended)]
-    # The world decides about ended steps as well. Nothing acts between them: one look serves all of them.
-    reads = Reads().union(*(step.reads for step in wanted if step.id in history.ended))
+    started = history.acted | history.ended
+    steps = [step for step in lane.steps if not (step.restored_by and step.restored_by in started)]
+    steps = [step for step in steps if not (step.trust_journal and step.id in history.ended)]
+    # Completed steps are checked again. Nothing acts between them, so one poll serves them all.
+    reads = Reads().union(*(step.reads for step in steps if step.id in history.ended))
     facts: ClusterFacts | None = None
-    for at, step in enumerate(wanted):
+    for index, step in enumerate(steps):
         if step.id in history.ended:
             if facts is None:
                 facts = yield Observe(step, reads)
             if first_unmet(step.done, facts).met:
                 continue
-        following = (one for one in wanted[at + 1 : at + 2] if one.allow_cached_facts)
-        ahead = Reads().union(*(one.reads | one.gate_reads for one in following))
+        following = (next_step for next_step in steps[index + 1 : index + 2] if next_step.allow_cached_facts)
+        ahead = Reads().union(*(next_step.reads | next_step.gate_reads for next_step in following))
         stopped = yield from _one(step, ahead, begun=step.id in history.begun)
         if stopped is not None:
             return stopped
@@ -174,23 +181,23 @@ def _one(step: Step, ahead: Reads, *, begun: bool) -> Generator[Effect, Any, Sto
             return (yield from _stop(step, Phase.STUCK, first_unmet(step.settled, facts).why or verdict.why))
         yield Record(step, Phase.ALREADY)
         return None
-    gate, fails = first_unmet(step.gate, facts), Phase.REFUSED
+    gate, failure_phase = first_unmet(step.gate, facts), Phase.REFUSED
     if (step.allow_cached_facts or gate.transient) and not (
         gate.met or gate.final or step.gate_timeout or step.stable_for
     ):
-        # What has come right since then is no reason to refuse, unless all has to stay well for a time.
+        # Poll again in case the problem has cleared, unless the step requires a period of stability.
         gate = first_unmet(step.gate, (yield Observe(step, reads)))
     for pause in _PAUSES:
         if not gate.met and step.gate_timeout:
             gate = yield Await(step, pause)
-            # What was in the way may have done it, and by that have closed the gate for good.
+            # The operation that blocked the gate may have done this step's work, and so closed the gate permanently.
             if (gate.met or gate.final) and first_unmet(step.done, (yield Observe(step, reads, recent=True))).met:
                 yield Record(step, Phase.ALREADY)
                 return None
         if not gate.met:
-            return (yield from _stop(step, fails, gate.why))
-        acted: NotRun | Failed | None = yield Act(step)
-        while isinstance(acted, Delayed):
+            return (yield from _stop(step, failure_phase, gate.why))
+        outcome: NotRun | Failed | None = yield Act(step)
+        while isinstance(outcome, Delayed):
             facts = yield Observe(step, reads)
             if first_unmet(step.done, facts).met:
                 yield Record(step, Phase.ALREADY)
@@ -199,21 +206,23 @@ def _one(step: Step, ahead: Reads, *, begun: bool) -> Generator[Effect, Any, Sto
             if not gate.met and step.gate_timeout:
                 gate = yield Await(step, pause)
             if not gate.met:
-                return (yield from _stop(step, fails, gate.why))
-            acted = yield Act(step)
-        if isinstance(acted, NotRun):
-            return (yield from _stop(step, Phase.PAUSED if isinstance(acted, Pausing) else Phase.REFUSED, str(acted)))
+                return (yield from _stop(step, failure_phase, gate.why))
+            outcome = yield Act(step)
+        if isinstance(outcome, NotRun):
+            return (
+                yield from _stop(step, Phase.PAUSED if isinstance(outcome, Pausing) else Phase.REFUSED, str(outcome))
+            )
         verdict = yield from _settle(settle)
         if verdict.met:
             yield Record(step, Phase.DONE, verdict.why)
             return None
-        fails = Phase.REFUSED if verdict.undone else Phase.STUCK
-        why = f"{verdict.why}; {acted}" if acted else verdict.why
+        failure_phase = Phase.REFUSED if verdict.undone else Phase.STUCK
+        why = f"{verdict.why}; {outcome}" if outcome else verdict.why
         if not (verdict.transient and step.gate_timeout):
-            return (yield from _stop(step, fails, why))
-        # What was in its way has to go first, and then a little time.
+            return (yield from _stop(step, failure_phase, why))
+        # Before the next attempt, wait for the gate and then for the retry delay.
         gate = Verdict(False, why)
-    return (yield from _stop(step, fails, f"{gate.why}, after {len(_PAUSES)} attempts"))
+    return (yield from _stop(step, failure_phase, f"{gate.why}, after {len(_PAUSES)} attempts"))
 
 
 def _settle(settle: Settle) -> Generator[Effect, Any, Verdict]:
@@ -225,8 +234,8 @@ def _settle(settle: Settle) -> Generator[Effect, Any, Verdict]:
     facts = yield Observe(step, step.reads | step.gate_reads)
     if first_unmet(remedy.gate, facts).met:
         # The journal records the remedy as another attempt at the same step.
-        acted = yield Act(replace(step, title=remedy.title, act=remedy.act))
-        if not isinstance(acted, NotRun):
+        outcome = yield Act(replace(step, title=remedy.title, act=remedy.act))
+        if not isinstance(outcome, NotRun):
             verdict = yield settle
     return verdict
 

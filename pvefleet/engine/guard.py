@@ -1,8 +1,8 @@
-"""The shell text that every change goes through on a node: lease, epoch, intent, commands, result.
+"""The shell scripts through which every change runs on a node: lease, epoch, intent, commands and result.
 
-One folder per node, ``/var/lib/pvefleet`` (0700): ``lock`` (held by flock while anything acts), ``lease`` (who may
-act, and which cluster it was taken in), ``runs/ID/`` with ``header``, ``journal``, ``pause``, ``out``. Whatever is
-written is synced before anything rests on it.
+Each node has the directory ``/var/lib/pvefleet`` (0700). It contains ``lock`` (held with flock while a script runs),
+``lease`` (the run that may act, and the cluster in which the lease was taken) and ``runs/ID/`` with ``header``,
+``journal``, ``pause`` and ``out``. Every write is synced before anything depends on it.
 """
 
 from __future__ import annotations
@@ -25,26 +25,26 @@ _ENDED = re.compile(r"exit (\d+)")
 _CALM = re.compile(r"([\d.]+) ([\d.]+)")
 BASE = "/var/lib/pvefleet"
 _COARSE = 0.05
-"""A file's time may be behind the clock by so many seconds."""
+"""Seconds by which a file's modification time may lag behind the clock."""
 KEPT = 100
-"""So many runs are kept, and those that are still open."""
+"""The number of runs to keep. Open runs are always kept."""
 CLUSTER_LOCK = "/etc/pve/priv/lock/pvefleet"
 
 
 class Guard(IntEnum):
-    """Exit statuses of the guarded scripts; any other one means that the script itself was stopped."""
+    """Exit statuses of the guarded scripts. Any other status means that the script itself was killed."""
 
     OK = 0
     BUSY = 91
-    """A command of this or another run still acts on the node."""
+    """A command of this or another run is still running on the node."""
     HELD = 92
-    """Another run holds the lease; it is printed."""
+    """Another run holds the lease. The script prints that lease."""
     STALE = 93
     """A newer epoch of the same run has taken over, or the lease is gone."""
     PAUSED = 94
-    """Somebody asked this run to pause."""
+    """A pause was requested for this run."""
     DISK = 95
-    """The journal could not be written: nothing was run."""
+    """The journal could not be written, so nothing was run."""
 
 
 LANGUAGE = "export LC_ALL=C.UTF-8 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin\n"
@@ -61,15 +61,15 @@ flock -w "$3" 9 || {{ echo "another pvefleet command is still running on this no
 held_run= held_epoch=0 held_by= held_in=
 [ ! -s "$base/lease" ] || IFS='\t' read -r held_run held_epoch held_by held_in <"$base/lease"
 put() {{
-  # put FILE LINE: whole or not at all
+  # put FILE LINE: replace the file atomically
   printf '%s\\n' "$2" >"$1.new" && sync "$1.new" && mv -T "$1.new" "$1" && sync "${{1%/*}}"
 }}
 note() {{
-  # The empty line parts it from one that a full disk or a power cut has left unfinished.
+  # The leading newline separates the entry from a line that a full disk or a power cut left incomplete.
   printf '\\n%s\\n' "$1" >>"$dir/journal" && sync "$dir/journal"
 }}
 """
-"""Its arguments are those of every script here, if not said otherwise: run, epoch, seconds to wait."""
+"""The start of every guarded script. Unless stated otherwise, the arguments are run, epoch and lock timeout."""
 
 _MINE = f"""\
 {_HEAD}\
@@ -89,7 +89,7 @@ if [ "$held_run" = "$run" ] && [ "$held_epoch" -ge "$epoch" ]; then
   echo "attempt $held_epoch has taken over this run"
   exit {Guard.STALE}
 fi
-# Since when has nobody taken a lease here, or given one up? Both change this folder; without any run nobody ever has.
+# Find the last time a lease was taken or released. Both modify this directory. With no runs, there never was one.
 calm=ever
 for one in "$base/runs"/*; do
   [ ! -e "$one" ] || calm="$(date +%s.%N) $(stat -c %.Y "$base")"
@@ -106,7 +106,7 @@ if [ "$held_run" = "$run" ] && [ "$held_epoch" = "$epoch" ]; then
   sync "$base"
 fi
 if [ -e {CLUSTER_LOCK}/owner ] && [ "$(timeout 3 cat {CLUSTER_LOCK}/owner)" = "$run" ]; then
-  # pmxcfs refuses for a moment when a node comes or goes.
+  # pmxcfs briefly rejects writes when a node joins or leaves.
   timeout 12 sh -c 'for pause in 0 0.3 1 2; do
     sleep $pause
     owner=$(cat "$1/owner" 2>/dev/null)
@@ -124,19 +124,19 @@ if timeout 5 mkdir {CLUSTER_LOCK} 2>/dev/null; then
 else
   owner=$(timeout 3 cat {CLUSTER_LOCK}/owner 2>/dev/null)
   if [ -z "$owner" ]; then
-    # Left by somebody who died between making it and signing it: pmxcfs gives it up once it is two minutes old.
+    # The owner died between creating the lock and writing its name. pmxcfs removes a lock that is two minutes old.
     timeout 5 touch -d @0 {CLUSTER_LOCK} 2>/dev/null
     timeout 5 mkdir {CLUSTER_LOCK} 2>/dev/null || exit {Guard.HELD}
     echo "$run" | timeout 5 tee {CLUSTER_LOCK}/owner >/dev/null || exit 1
   elif [ "$owner" != "$run" ]; then
-    # A run that is over has nothing to lock: without quorum it could not give its lock up.
+    # A closed run needs no lock. It may have left this one behind because it had no quorum.
     # Only its last entry counts, because run.undo opens a failed run again.
     if ! grep -s '"step":""' "$base/runs/$owner/journal" | tail -n 1 | grep -qE {shlex.quote(OVER)}; then
       echo "$owner"
       exit {Guard.HELD}
     fi
     echo "$run" | timeout 5 tee {CLUSTER_LOCK}/owner >/dev/null || exit 1
-    # Somebody else may have found the same: who came last has it.
+    # Another process may be taking over the same lock. The last writer wins.
     sleep 0.3
     [ "$(timeout 3 cat {CLUSTER_LOCK}/owner 2>/dev/null)" = "$run" ] || exit {Guard.HELD}
   fi
@@ -145,33 +145,33 @@ fi
 
 
 RELEASE = _HEAD + _GIVE_UP
-"""Gives up lease and cluster lock."""
+"""Releases the lease and the cluster-wide lock."""
 TAKE_CLUSTER_LOCK = _MINE + _CLUSTER_LOCK
-"""Takes the lock in /etc/pve alone."""
+"""Takes only the lock in /etc/pve."""
 PAUSE = f'set -u\n[ -d "{BASE}/runs/$1" ] && : >"{BASE}/runs/$1/pause"\n'
-"""Asks a run, its only argument, to stop before its next step. It waits for no lock."""
+"""Asks the run given as the only argument to stop before its next step. Does not wait for any lock."""
 
 
 def take(*, cluster_lock: bool) -> str:
-    """Return the script that takes the lease. More arguments: owner, and maybe the cluster's fingerprint."""
+    """Return the script that takes the lease. Extra arguments: the owner and, optionally, the cluster's fingerprint."""
     return _TAKE + (_CLUSTER_LOCK if cluster_lock else "") + 'echo "$calm"\n'
 
 
 def lease_idle_seconds(output: str) -> float:
-    """Return for how many seconds nobody had taken a lease or given one up, by the output of :func:`take`."""
+    """Return the seconds since a lease was last taken or released, from the output of :func:`take`."""
     if output.strip() == "ever":
         return inf
-    told = _CALM.fullmatch(output.strip())
-    return max(0.0, float(told[1]) - float(told[2]) - _COARSE) if told else 0.0
+    match = _CALM.fullmatch(output.strip())
+    return max(0.0, float(match[1]) - float(match[2]) - _COARSE) if match else 0.0
 
 
 def begin(header: str, first: str) -> str:
-    """Return the script that begins a run's journal and removes old ones. One more argument: a summary for the log."""
+    """Return the script that starts a journal and prunes old runs. Extra argument: a summary for the system log."""
     return head(header, [first]) + 'logger -t pvefleet -- "$4" 2>/dev/null || true\n' + _prune(OVER)
 
 
 def _prune(closed: str) -> str:
-    """Return the shell text that lets go of old runs that are over, with a few processes for thousands of them."""
+    """Return shell code that deletes old closed runs. It starts only a few processes, even for thousands of runs."""
     return f"""\
 [ ! -d {BASE}/runs ] || (
   cd {BASE}/runs && set -- * && [ $# -gt {KEPT} ] && ls -r | tail -n +{KEPT + 1} | sed 's|$|/journal|' |
@@ -186,27 +186,28 @@ def head(header: str, lines: Sequence[str] = ()) -> str:
 
 
 def backup(program: str) -> str:
-    """Return the script that makes a backup by a Python program. One more argument: the procedure."""
+    """Return the script that runs the Python backup *program*. Extra argument: the procedure's name."""
     return f'{_MINE}python3 -ISB - "$run" "$4" <<\'end of program\'\n{program}\nend of program\n'
 
 
 def append(lines: Sequence[str], *, summary: str = "", over: bool = False, pauses: bool = False) -> str:
-    """Return the script that appends lines to the journal. The options are those of ``Conductor.note``."""
-    said = f"logger -t pvefleet -- {shlex.quote(summary)} 2>/dev/null || true\n" if summary else ""
+    """Return the script that appends lines to the journal. :meth:`Scheduler.note` describes the options."""
+    log_command = f"logger -t pvefleet -- {shlex.quote(summary)} 2>/dev/null || true\n" if summary else ""
     pause = ': >"$dir/pause"\n' if pauses else ""
-    return _MINE + _note(lines) + pause + said + (_GIVE_UP if over else "")
+    return _MINE + _note(lines) + pause + log_command + (_GIVE_UP if over else "")
 
 
 def _note(lines: Sequence[str]) -> str:
-    """Return the shell text that writes lines into the journal, or ends the script."""
+    """Return shell code that appends lines to the journal, and exits if that fails."""
     return f"note {shlex.quote(chr(10).join(lines))} || unwritable\n"
 
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """What one step does on a node, and the journal's lines for before and after.
+    """The commands of one step on one node, with the journal lines to write before and after them.
 
-    A command that fails does not stop the next: the world is looked at afterwards. One that refuses, as it may, does.
+    A failed command does not stop the next one, because the step's checks decide afterwards. A command that refuses
+    (see ``may_refuse``) does.
     """
 
     commands: Sequence[Command]
@@ -215,12 +216,12 @@ class Part:
 
 
 def act(parts: Sequence[Part], *, nonce: str, before: Sequence[str] = ()) -> str:
-    """Return the script that runs steps on one node, one after another.
+    """Return the script that runs the commands of several steps on one node, in order.
 
-    All intents are on disk before the first command, behind the lines *before* that the journal still lacks. The output
-    goes to a file first, so that a connection that dies does not kill the commands, and is printed at the end:
-    :func:`split_step_output` takes it apart by the *nonce*. The lock stays held until the last of them has ended, even if this
-    script is killed. Queued commands are begun together, when all others have ended.
+    The pending journal lines in *before* and then all intents are synced to disk before the first command. Output goes
+    to a file and is printed at the end, so that a lost connection does not kill the commands;
+    :func:`split_step_output` splits it at *nonce*. The lock is held until the last command has ended, even if the
+    script is killed. Queued commands are submitted together, after all other commands have ended.
     """
     earlier = _note(before) if before else ""
     lines = [
@@ -229,19 +230,19 @@ def act(parts: Sequence[Part], *, nonce: str, before: Sequence[str] = ()) -> str
         _note([*before, *(part.intent for part in parts)]),
         ': >"$dir/out" || unwritable\nresults=\nset --\n',
     ]
-    begun = []
+    submissions = []
     for number, part in enumerate(parts):
         queued = [command for command in part.commands if command.queued]
         lines.append("declined=\n")
         lines += [_run(command) for command in part.commands if not command.queued]
         if queued:
-            begun.append(tasks.Begun(number, part.result, queued))
+            submissions.append(tasks.Begun(number, part.result, queued))
             lines.append(f'[ -n "$declined" ] || set -- "$@" {number}\n')
         else:
             lines.append(f'[ -n "$declined" ] || results="$results\n"{shlex.quote(part.result)}\n')
         lines.append(f'printf \'@%s %s %s\\n\' {nonce} {number} "$declined" >>"$dir/out"\n')
-    if begun:
-        lines.append(tasks.begin(begun, nonce=nonce))
+    if submissions:
+        lines.append(tasks.begin(submissions, nonce=nonce))
     lines += ['[ -z "$results" ] || note "${results#?}"\n', 'cat "$dir/out"\n', "exit 0\n"]
     return "".join(lines)
 
@@ -252,22 +253,22 @@ def _run(command: Command) -> str:
         before = f"printf %s {shlex.quote(base64.b64encode(command.stdin).decode())} | base64 -d | "
         source = ""
     argv = shlex.join(("timeout", "-k", "5", f"{command.timeout:g}", *command.argv))
-    # The subshell keeps the lock, the command does not: a daemon that it starts must not hold it for ever.
+    # The subshell holds the lock and the command does not, so that a daemon that it starts cannot keep the lock.
     run = f'{before}{argv} {source} >>"$dir/out" 2>&1 9>&-; said=$?; echo "exit $said" >>"$dir/out"'
-    look = f'[ "$?" -ne {REFUSED} ] || declined=yes\n' if command.may_refuse else ""
-    return f'[ -n "$declined" ] || ({run}; exit "$said")\n{look}'
+    refusal_check = f'[ "$?" -ne {REFUSED} ] || declined=yes\n' if command.may_refuse else ""
+    return f'[ -n "$declined" ] || ({run}; exit "$said")\n{refusal_check}'
 
 
 def split_step_output(output: str, nonce: str) -> dict[int, tuple[str, bool]]:
-    """Return what the commands of each step printed, by the output of :func:`act`; and did one refuse?
+    """Split the output of :func:`act`. Return, by step number, the step's output and whether a command refused.
 
-    Each command's exit status has a line of its own. Steps that the script did not come to are missing.
+    Each command's exit status is on its own line. Steps that the script did not reach are missing.
     """
     found: dict[int, tuple[str, bool]] = {}
     text, *parts = output.split(f"@{nonce} ")
     for part in parts:
-        ended, _, following = part.partition("\n")
-        number, _, declined = ended.partition(" ")
+        marker, _, following = part.partition("\n")
+        number, _, declined = marker.partition(" ")
         before, refused = found.get(int(number), ("", False))
         found[int(number)] = (before + text, refused or declined == "yes")
         text = following
@@ -275,22 +276,22 @@ def split_step_output(output: str, nonce: str) -> dict[int, tuple[str, bool]]:
 
 
 def failure(output: str) -> str:
-    """Return why the first command that failed did so, by what :func:`split_step_output` gives of a step; empty where none did."""
+    """Return the error of the first failed command in one step's output, or an empty string if none failed."""
     printed: list[str] = []
     for line in output.splitlines():
-        ended = _ENDED.fullmatch(line)
-        if ended is None:
+        exit_line = _ENDED.fullmatch(line)
+        if exit_line is None:
             printed.append(line)
-        elif ended[1] == "0":
+        elif exit_line[1] == "0":
             printed.clear()
         else:
             why = failure_words.reason(printed)
-            return f"{why} (exit status {ended[1]})" if why else f"exit status {ended[1]}"
+            return f"{why} (exit status {exit_line[1]})" if why else f"exit status {exit_line[1]}"
     return ""
 
 
 def last_output_line(output: str) -> str:
-    """Return the last line that a command printed, of what :func:`split_step_output` gives."""
+    """Return the last line that a command printed in one step's output."""
     lines = [line for line in output.splitlines() if not _ENDED.fullmatch(line)]
     return failure_words.last_words(lines) or "no output"
 
@@ -298,7 +299,7 @@ def last_output_line(output: str) -> str:
 _CLUSTER = f"""\
 sum=$(sha256sum /etc/corosync/authkey 2>/dev/null)
 printf '@%s cluster\\n%s:' "$nonce" "${{sum%% *}}"
-# /etc/pve may hang so that nothing ends whoever reads there: he is left behind.
+# A read of /etc/pve can hang so that the reader cannot be killed. Such a reader is abandoned.
 place=$(mktemp -d /run/pvefleet.XXXXXXXX 2>/dev/null || mktemp -d) && mkfifo "$place/sum" && {{
   (timeout -k 1 2 sh -c 'sum=$(sha256sum {AUTHORITY}); echo "${{sum%% *}}" >"$1"' sh "$place/sum") \\
     >/dev/null 2>&1 </dev/null &
@@ -307,14 +308,14 @@ place=$(mktemp -d /run/pvefleet.XXXXXXXX 2>/dev/null || mktemp -d) && mkfifo "$p
 }}
 printf '\\n'
 """
-"""Prints which cluster the node is in."""
+"""Prints the fingerprint of the node's cluster."""
 
 
 def runs(closed: str = "") -> str:
-    """Return the script that prints what a node knows of runs: its lease, headers and journals, and its cluster.
+    """Return the script that prints a node's lease, run headers, journals and cluster fingerprint.
 
-    Its arguments are a nonce that frames them, and maybe the one run that is meant. With *closed*, the expression for a
-    journal's line by which a run is over, it first lets go of old ones.
+    Its arguments are a nonce that frames the output and, optionally, one run id. If *closed* is given, the script first
+    prunes old runs; it is the regular expression for the journal line that closes a run.
     """
     return f"""\
 set -u
@@ -323,7 +324,7 @@ nonce=$1 only=${{2:-*}}
 {_CLUSTER}\
 [ ! -s {BASE}/lease ] || {{ printf '@%s lease\\n' "$nonce"; cat {BASE}/lease; }}
 {_prune(closed) if closed else ""}\
-# One process for all files: each begins with a line that names it.
+# One process reads all files, and prints the name of each before its content.
 [ ! -d {BASE}/runs ] || (
   cd {BASE}/runs && printf '%s\\0' $only/header $only/journal | xargs -0 sed -s -e "1i@$nonce file" -e 1F --
   echo
@@ -333,6 +334,6 @@ printf '@%s end\\n' "$nonce"
 
 
 def seconds(commands: Sequence[Command]) -> float:
-    """Return how long the script of :func:`act` may take at the very most, in seconds."""
-    begun = max((command.timeout + 6 for command in commands if command.queued), default=0.0)
-    return sum(command.timeout + 6 for command in commands if not command.queued) + begun + 15
+    """Return the maximum duration of the script from :func:`act`, in seconds."""
+    queued = max((command.timeout + 6 for command in commands if command.queued), default=0.0)
+    return sum(command.timeout + 6 for command in commands if not command.queued) + queued + 15

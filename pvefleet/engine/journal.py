@@ -1,4 +1,4 @@
-"""The journal of a run: what was planned, and what became of each step. Lines of JSON, the same on every copy."""
+"""The run journal, which records the plan and the outcome of each step as JSON lines. All copies share one format."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pvefleet.engine.codec import BadJournal, decode, encode
 from pvefleet.engine.drive import ENDED, History, Phase
 
 FORMAT = 2
-"""Raised when a journal of an older pvefleet could be misread. Every earlier one is read."""
+"""Increase this if different versions of pvefleet could misread each other's journals. Older formats stay readable."""
 
 _AWAITS, _BY = "it waits for: ", " by "
 """Part of the journal format: two values are stored inside ``Entry.why``, and other releases read them there."""
@@ -23,15 +23,15 @@ _AWAITS, _BY = "it waits for: ", " by "
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """What a run is, written once before its first intent.
+    """The description of a run, written before its first intent.
 
     Attributes:
-        id: the run's name; sorts by time.
-        options: the procedure's fields, encoded as JSON text; so is the premise.
-        nodes: the nodes that hold its lease and its journal.
-        owner: who started it, as ``user@host``.
-        fingerprint: the cluster that it is of; empty in a journal of format 1, until somebody has said that it is this
-            one.
+        id: the run's name, which sorts by start time.
+        options: the procedure's fields, as JSON text.
+        premise: the premise, as JSON text.
+        nodes: the nodes that hold the lease and the journal.
+        owner: who started the run, as ``user@host``.
+        fingerprint: identifies the run's cluster. Empty in a format 1 journal until the operator confirms the cluster.
     """
 
     format: int
@@ -49,20 +49,20 @@ class Header:
 
     @property
     def line(self) -> str:
-        """One line of JSON. It begins with what tells runs apart: the rest may be long."""
+        """One line of JSON. The identifying keys come first, because the rest may be long."""
         data = encode(self)
         return _line({name: data[name] for name in ("format", "id", "cluster", "fingerprint")} | data)
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One thing that happened.
+    """One event in a run journal.
 
     Attributes:
-        epoch: the attempt: 1 for the first process, one more with each that took over.
-        number: counts up within an epoch.
-        at: UTC ISO 8601 text, by the clock of who wrote it.
-        step: the step's id; empty for an entry about the run: its end, a pause, a process taking over.
+        epoch: the attempt: 1 for the first process, increased by each process that takes over.
+        number: the sequence number within the epoch.
+        at: the UTC time in ISO 8601 format, by the writer's clock.
+        step: the step's id. Empty for an entry about the run itself, such as its end, a pause or a takeover.
         phase: a :class:`Phase`, or for the run itself ``taken`` or a :class:`RunState`.
     """
 
@@ -86,12 +86,12 @@ class Entry:
 
     @property
     def owner(self) -> str:
-        """Who has taken the run over, for an entry of phase :data:`TAKEN`; otherwise empty."""
+        """The operator who took over the run, for an entry of phase :data:`TAKEN`; otherwise empty."""
         return self.why.partition(_BY)[2] if self.phase == TAKEN else ""
 
     @property
     def reason(self) -> str:
-        """``why`` as an operator is shown it."""
+        """``why`` in the form that is shown to the operator."""
         return f"waiting for --confirm {shlex.quote(self.awaits)}" if self.awaits else self.why
 
 
@@ -106,30 +106,30 @@ def taken_by(goal: RunState, owner: str) -> str:
 
 
 TAKEN = "taken"
-"""Phase of the entry that a process writes when it has taken a run up."""
+"""The phase of the entry that a process writes when it starts or takes over a run."""
 
 RUNBOOK = "runbook.run"
-"""What a header has in the place of a procedure, where the run follows a runbook."""
+"""The procedure name in the header of a runbook run."""
 
 OVER = rf'"step":"","phase":"({"|".join(sorted(CLOSED))})"'
-"""An extended regular expression for the line by which a run is over."""
+"""An extended regular expression for the journal line that closes a run."""
 
 
 def read_header(text: str) -> Header:
-    """Return the header that *text* holds; raise BadJournal where it is none, or of a newer format."""
+    """Parse a journal header. Raise BadJournal if it is invalid or has a newer format."""
     data = _json(text)
     if not isinstance(data, dict) or type(data.get("format")) is not int:
         raise BadJournal("invalid journal header")
     if data["format"] > FORMAT:
         raise BadJournal("the journal was written by a newer version of pvefleet")
-    # Format 1 did not say which cluster it is of: the fingerprint takes its default.
+    # Format 1 has no fingerprint, so that field gets its default.
     return decode(Header, data | {"format": FORMAT})
 
 
 def read_entries(text: str) -> tuple[Entry, ...]:
-    """Return the entries in *text*; raise BadJournal where a whole line is none.
+    """Parse journal entries. Raise BadJournal if a complete line is invalid.
 
-    A line that was cut off (a full disk, a power cut) is left out: what it would have said was never relied on.
+    A line that a full disk or a power cut has truncated is skipped, because nothing has relied on it.
     """
     entries = []
     for number, line in enumerate(text.splitlines(), 1):
@@ -144,30 +144,30 @@ def read_entries(text: str) -> tuple[Entry, ...]:
 
 @lru_cache(maxsize=1 << 15)
 def _entry(line: str) -> Entry:
-    """Return the entry of a line. The copies on sixteen nodes hold the same lines: each is read once."""
+    """Parse one journal line. The result is cached, because the copies on all nodes contain the same lines."""
     return decode(Entry, _json(line))
 
 
 def forget() -> None:
-    """Forget the lines that were read: the next reading is a process's first."""
+    """Clear the cache of parsed lines, so that the next read behaves as in a new process."""
     _entry.cache_clear()
 
 
 def merge(copies: Iterable[tuple[Entry, ...]]) -> tuple[Entry, ...]:
-    """Return what all copies know together, in order. Copies differ in what their node did not live to see."""
+    """Return the union of all copies, in order. A copy lacks the entries written while its node was down."""
     known = {(entry.epoch, entry.number, entry.phase): entry for copy in copies for entry in copy}
-    return tuple(sorted(known.values(), key=lambda one: (one.epoch, one.number, one.phase == Phase.RESULT)))
+    return tuple(sorted(known.values(), key=lambda entry: (entry.epoch, entry.number, entry.phase == Phase.RESULT)))
 
 
 def history(entries: Iterable[Entry]) -> History:
-    """Return what the entries mean for the steps.
+    """Return which steps have begun, acted and ended, according to the entries.
 
-    A refusal or pause that follows an intent of the same epoch takes that intent back: the node has run nothing.
-    Of the nodes only those that act have the intent. Where they are off now, that it is done or stuck tells the same.
+    A refusal or pause cancels a preceding intent of the same epoch, because the node has run nothing. Only the nodes
+    that act store the intent, and they may be down now, so DONE and STUCK count as an intent too.
     """
     intents: dict[str, set[int]] = {}
     ended: set[str] = set()
-    for entry in (one for one in entries if one.step):
+    for entry in (entry for entry in entries if entry.step):
         if entry.phase in (Phase.INTENT, Phase.DONE, Phase.STUCK):
             intents.setdefault(entry.step, set()).add(entry.epoch)
             ended.discard(entry.step)
@@ -180,13 +180,13 @@ def history(entries: Iterable[Entry]) -> History:
 
 
 def state(entries: Iterable[Entry]) -> RunState:
-    """Return what the run is, by the last entry about the run itself."""
+    """Return the state of the run, according to the last entry about the run itself."""
     about_run = [entry.phase for entry in entries if not entry.step]
     return RunState(about_run[-1]) if about_run and about_run[-1] != TAKEN else RunState.RUNNING
 
 
 def last_epoch(entries: Iterable[Entry]) -> int:
-    """Return the highest epoch of the entries, 0 where there is none."""
+    """Return the highest epoch of the entries, or 0 if there are none."""
     return max((entry.epoch for entry in entries), default=0)
 
 

@@ -24,8 +24,8 @@ def take_lease(name: str, run_lease: Lease, facts: ClusterFacts, site: RunContex
     node = next((node for node in facts.responding_nodes if node.name == name), None)
     if node is None:
         raise Refused(f"{name} is unreachable and does not hold the lease of this run")
-    if (wrong := next(identity_findings(facts), None)) is not None:
-        raise Refused(f"{wrong.code}: {wrong.message}")
+    if (mismatch := next(identity_findings(facts), None)) is not None:
+        raise Refused(f"{mismatch.code}: {mismatch.message}")
     judgement = judge(run_lease.cluster, {name: node.fingerprint}, (name,))
     if judgement.whose is Whose.ANOTHER:
         raise Refused(f"{name} is not in the cluster of this run: {judgement.why}")

@@ -1,6 +1,6 @@
-"""The lease: who may change a cluster. Taken on every reached node, all or none.
+"""The lease, which allows one run at a time to change a cluster. It is taken on all reachable nodes, or on none.
 
-The first by name is asked alone: of two who come at the same time one fails there, and the other gets them all.
+The first node by name is locked before the others. If two runs compete, one fails there and the other gets every node.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from pvefleet.engine.run_context import OnNodes
 
 _SECONDS = 10.0
 WAIT = 20
-"""Seconds to wait for a command that still acts on a node before a lease is refused there."""
+"""Seconds to wait for a command that is still running on a node before the lease is refused."""
 
 
 @dataclass(frozen=True, slots=True)
 class Lease:
-    """The right of one attempt (epoch) at a run to act on a cluster. A node refuses an older attempt."""
+    """The right of one attempt (epoch) at a run to change a cluster. Nodes reject commands from older attempts."""
 
     run: str
     epoch: int
@@ -39,44 +39,44 @@ class Lease:
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    """What is known once a lease is taken: for *calm* seconds before nobody else had one, nor gave one up."""
+    """The result of taking a lease. No other lease was held or released in the preceding *calm* seconds."""
 
     notes: tuple[str, ...]
     calm: float
 
 
 def take(lease: Lease, nodes: Sequence[Node], on_nodes: OnNodes, *, quorate: Sequence[str]) -> Taken:
-    """Take the lease on *nodes*, and the lock in /etc/pve through the first *quorate* one, or raise Refused."""
-    asked: list[Node] = []
-    calm = inf
-    there = sorted(nodes, key=lambda one: one.name)
-    holders = [node for node in there if node.name in quorate]
-    # Mostly the first one that is asked can take the lock as well.
-    both = holders[:1] == there[:1]
+    """Take the lease on *nodes*, and the lock in /etc/pve through the first *quorate* node. Raise Refused if not."""
+    attempted: list[Node] = []
+    idle_seconds = inf
+    ordered = sorted(nodes, key=lambda node: node.name)
+    quorate_nodes = [node for node in ordered if node.name in quorate]
+    # Usually the first node can take the lock in /etc/pve in the same command.
+    first_takes_lock = quorate_nodes[:1] == ordered[:1]
 
     def ask(node: Node) -> CommandResult:
-        text = guard.take(cluster_lock=both and node is there[0])
+        text = guard.take(cluster_lock=first_takes_lock and node is ordered[0])
         arguments = (*lease.arguments(), lease.owner, lease.cluster.text if lease.cluster.known else "")
         return script(node, text, *arguments, timeout=WAIT + 2 * _SECONDS)
 
     try:
-        for some in (there[:1], there[1:]):
-            asked += some
-            for node, outcome in zip(some, on_nodes(ask, some, WAIT + 2 * _SECONDS), strict=True):
-                calm = min(calm, _calm(lease, node, outcome))
-        if not holders:
+        for group in (ordered[:1], ordered[1:]):
+            attempted += group
+            for node, outcome in zip(group, on_nodes(ask, group, WAIT + 2 * _SECONDS), strict=True):
+                idle_seconds = min(idle_seconds, _calm(lease, node, outcome))
+        if not quorate_nodes:
             note = "no node is quorate, so this run took no lock in /etc/pve; only per-node leases block other changes"
-            return Taken((note,), calm)
-        if not both:
-            _take_cluster_lock(lease, holders[0])
+            return Taken((note,), idle_seconds)
+        if not first_takes_lock:
+            _take_cluster_lock(lease, quorate_nodes[0])
     except BaseException:
-        release(lease, asked, on_nodes)
+        release(lease, attempted, on_nodes)
         raise
-    return Taken((), calm)
+    return Taken((), idle_seconds)
 
 
 def _calm(lease: Lease, node: Node, outcome: Outcome[CommandResult]) -> float:
-    """Return for how long nobody had a lease on one node before it was taken there; raises where it was not."""
+    """Return the seconds for which the node had no lease before. Raise Refused if the lease was not taken."""
     result = outcome.value
     if result is None:
         error = outcome.error
@@ -86,8 +86,8 @@ def _calm(lease: Lease, node: Node, outcome: Outcome[CommandResult]) -> float:
         )
     if result.exit == Guard.HELD:
         run, _epoch, owner, cluster = [*result.text.rstrip("\n").split("\t"), "", "", ""][:4]
-        whose = judge(read_fingerprint(cluster), {node.name: lease.cluster}, [node.name])
-        raise _brought(node, run, owner, whose) if whose.whose is Whose.ANOTHER else _held(node, run, owner)
+        judgement = judge(read_fingerprint(cluster), {node.name: lease.cluster}, [node.name])
+        raise _brought(node, run, owner, judgement) if judgement.whose is Whose.ANOTHER else _held(node, run, owner)
     if result.exit != Guard.OK:
         raise NodeUnfit(node.name, f"cannot acquire the run lease on {node.name}: {_said(result)}")
     return guard.lease_idle_seconds(result.text)
@@ -125,12 +125,12 @@ def _brought(node: Node, run: str, owner: str, whose: Judgement) -> NodeUnfit:
 
 
 def release(lease: Lease, nodes: Sequence[Node], on_nodes: OnNodes) -> tuple[str, ...]:
-    """Give the lease up on *nodes*, and return who keeps it. Nothing is lost by that: the run can be cleaned."""
+    """Release the lease on *nodes*, and return the nodes where that failed. ``run.clean`` can release it later."""
 
     def give_up(node: Node) -> bool:
         return script(node, guard.RELEASE, *lease.arguments(), timeout=WAIT + _SECONDS).exit == Guard.OK
 
-    return tuple(one.node for one in on_nodes(give_up, nodes, WAIT + _SECONDS) if not one.value)
+    return tuple(outcome.node for outcome in on_nodes(give_up, nodes, WAIT + _SECONDS) if not outcome.value)
 
 
 def _said(result: CommandResult) -> str:

@@ -1,7 +1,7 @@
-"""The journal of a run without a lease, such as a runbook's, and the native commands that such a run gives.
+"""The journal and native commands of a run that holds no lease, such as a runbook run.
 
-The changes that it makes take the lease themselves, and nodes die and come back while it lasts, for days maybe. So it
-is written here and on every node that answers, and one that does not keeps nobody from going on.
+Each change in such a run takes its own lease. The run may last for days while nodes fail and return, so its journal is
+written locally and on every node that responds, and an unresponsive node does not block it.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ newest=$(sed -n 's/^{{"epoch":\\([0-9]*\\),.*/\\1/p' "$dir/journal" 2>/dev/null 
 [ "${{newest:-0}}" = "$epoch" ] || rm -f "$dir/pause"
 [ -z "$header" ] || {{ printf '%s\\n' "$header" >"$dir/header.new" && mv -T "$dir/header.new" "$dir/header"; }} ||
   exit {Guard.DISK}
-# A node that was installed anew has lost the beginning.
+# A reinstalled node has lost the header.
 [ -s "$dir/header" ] || exit {Guard.HELD}
 [ -z "$lines" ] || {{ printf '\\n%s\\n' "$lines" >>"$dir/journal" && sync "$dir"/*; }} || exit {Guard.DISK}
 [ ! -e "$dir/pause" ] || exit {Guard.PAUSED}
 """
-# What it prints and how it ends are kept in memory: the disk may be full, and the connection may go. One that has ended
-# well is not run again.
+# Output and exit status are stored in /run, because the disk may be full and the connection may drop. A command that
+# has succeeded is not run again.
 _RUN = f"""\
 set -u
 {LANGUAGE}\
@@ -62,12 +62,12 @@ tail -n 200 "$kept.out"
 
 @dataclass
 class Logbook:
-    """One process's attempt at such a run.
+    """One process's attempt at a run without a lease.
 
     Attributes:
-        entries: all that there are, those of earlier attempts first.
-        silent: nodes that are not waited for any more, until they are heard of.
-        pause_asked: has somebody asked it to stop, as the nodes said last?
+        entries: all journal entries, starting with those of earlier attempts.
+        silent: unresponsive nodes, which are skipped until they respond again.
+        pause_asked: whether a node has reported that a pause was requested.
     """
 
     site: RunContext
@@ -77,16 +77,16 @@ class Logbook:
     silent: set[str]
     pause_asked: bool = False
     _held: dict[str, int] = field(default_factory=dict)
-    """How many of the entries each node has."""
+    """The number of entries that each node has."""
 
     @property
     def held_by(self) -> tuple[str, ...]:
-        """The nodes that have all of it."""
+        """The nodes that have the complete journal."""
         return tuple(self._held)
 
     def note(self, step: str, phase: str, why: str = "") -> Entry:
-        """Write an entry down everywhere; raise Superseded where another process has taken the run over."""
-        number = sum(one.epoch == self.epoch for one in self.entries) + 1
+        """Write an entry to all copies. Raise Superseded if another process has taken over the run."""
+        number = sum(entry.epoch == self.epoch for entry in self.entries) + 1
         entry = Entry(self.epoch, number, self.site.time.timestamp(), step, phase, why)
         self.entries.append(entry)
         self._spread()
@@ -116,28 +116,28 @@ class Logbook:
                 self.silent |= {name} if result is None else set()
 
     def _write(self, node: Node) -> CommandResult:
-        lines = "\n".join(one.line for one in self.entries[self._held.get(node.name, 0) :])
+        lines = "\n".join(entry.line for entry in self.entries[self._held.get(node.name, 0) :])
         header = "" if node.name in self._held else self.header.line
         text = f"header={shlex.quote(header)} lines={shlex.quote(lines)}\n{_WRITE}"
         return script(node, text, self.header.id, str(self.epoch), timeout=_SECONDS)
 
     def run(self, node: str, line: str, *, name: str, seconds: float) -> tuple[int, Sequence[str]]:
-        """Run a line of shell on a node, while no change has its lease; return its exit status and last lines.
+        """Run a shell command on a node unless a change holds the lease. Return its exit status and last output lines.
 
         Args:
-            name: tells it from all other commands of this run.
+            name: identifies the command within this run.
 
         Raises:
-            Refused: it was not run.
+            Refused: the command was not run.
             NodeError: the node was not reached, or the outcome is unknown.
         """
         text = f"line={shlex.quote(line)}\n{_RUN}"
-        there = self.site.nodes[node]
-        result = script(there, text, f"{self.header.id}/{name}", f"{seconds:g}", timeout=seconds + WAIT + _SECONDS)
+        target = self.site.nodes[node]
+        result = script(target, text, f"{self.header.id}/{name}", f"{seconds:g}", timeout=seconds + WAIT + _SECONDS)
         self.silent.discard(node)
-        status, *said = result.text.splitlines() or [""]
+        status, *output = result.text.splitlines() or [""]
         if result.exit in (Guard.BUSY, Guard.HELD, Guard.DISK):
             raise Refused(f"{node}: {status or 'cannot write to /run'}")
         if not status.isdecimal():
             raise NodeError(node, f"{node} did not report the exit status of the command")
-        return int(status), said
+        return int(status), output

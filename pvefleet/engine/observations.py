@@ -1,4 +1,4 @@
-"""Looks at the cluster. Each costs every node something: one that is as good as new serves again."""
+"""Poll the cluster, and reuse a poll that is still fresh, because every poll puts load on every node."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 
 FRESH = 1.0
-"""Seconds after its end for which a look is as good as a new one, which takes as long, unless something was done."""
+"""Seconds for which a finished poll can be reused if nothing has acted since. A new poll takes about as long."""
 
 
 @dataclass
 class Looks:
-    """Every look of one process that plans a run, or holds its lease."""
+    """Performs the polls of a process that plans or executes a run, and caches the latest one."""
 
     site: RunContext
     _reads: Reads = frozenset()
@@ -24,26 +24,26 @@ class Looks:
     _ended: float = 0.0
 
     def new(self, reads: Reads) -> ClusterFacts:
-        """Look, and return what is seen."""
+        """Poll the cluster and return the facts."""
         self._facts = None
         began = self.site.time.monotonic()
         facts = self.site.observe(reads)
         return self.keep(facts, reads, began, self.site.time.monotonic())
 
     def keep(self, facts: ClusterFacts, reads: Reads, began: float, ended: float) -> ClusterFacts:
-        """Remember a look that was from *began* to *ended*, and return what was seen."""
+        """Cache and return the facts of a poll that lasted from *began* to *ended*."""
         self._facts, self._reads, self._began, self._ended = facts, reads, began, ended
         return facts
 
     def last(self, reads: Reads, *, calm: float = inf) -> ClusterFacts | None:
-        """Return what the last look saw, if it has all of *reads* and is as good as a new one; else None.
+        """Return the cached facts if they include *reads* and are still fresh, else None.
 
-        For *calm* seconds nobody else can have done anything: the look has to have begun since.
+        *calm* is the number of seconds in which no other run can have acted. The poll must have begun within them.
         """
         now = self.site.time.monotonic()
         old = now - self._ended >= FRESH or now - self._began >= calm
         return None if old or not reads <= self._reads else self._facts
 
     def outdate(self) -> None:
-        """Something is done: what was seen before says nothing any more."""
+        """Discard the cached facts, because a step is about to act."""
         self._facts = None

@@ -1,27 +1,27 @@
-"""When a run of many lanes looks next: each look costs the nodes what their tasks need. It decides alone."""
+"""Decide when a run with many lanes polls next, because polls compete with the nodes' tasks. No I/O and no clock."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
 MANY = 8
-"""With more lanes than these at work it is not the wait for a look that counts, but what looks cost the nodes."""
+"""With more running lanes than this, the load that polls cause matters more than the delay until the next poll."""
 _BETWEEN = 2.0
-"""Seconds from one look to the next."""
+"""Seconds between two polls."""
 _LATEST = 4.0
-"""Seconds from one look to the next where the nodes go on without us meanwhile."""
+"""Maximum seconds between two polls while the nodes work through their queues."""
 _LEFT = 0.3
-"""The share of tasks under way that is left when the next look is due."""
+"""The fraction of the submitted tasks that should still be pending when the next poll is due."""
 
 
 @dataclass
 class Pace:
-    """How fast the lanes of one run get on.
+    """Estimates how fast the lanes of a run advance, and derives the polling interval.
 
-    No more than half of the time is spent looking. Where tasks wait on their nodes for their turn, a look is due when a
-    third of those that are under way will be left, as fast as they ended before, and sooner where that would not last
-    for a look and for new ones to begin. Those that are through sooner still are looked at when all will have ended.
-    At the first look those that were begun first are all at work, and half done: they count as well.
+    At most half of the time is spent polling. For tasks that are queued on the nodes, the next poll is due when a third
+    of them should be left at the measured completion rate, or sooner if those would not last for one poll and the
+    submission of new tasks. If all tasks should end even sooner, the poll is due at that time. At the first poll, the
+    tasks that started first are all running and half done, so they count towards the rate too.
     """
 
     _since: float | None = None
@@ -31,13 +31,13 @@ class Pace:
     _half_done: int = 0
 
     def acted(self, began: float, *, at_work: int = 0) -> None:
-        """Note when something was begun, and how many tasks of its kind run at the same time. It gets time to end."""
+        """Record when the first commands started and how many tasks run at once, so that they get time to finish."""
         if self._since is None:
             self._half_done = at_work
             self._since = self._counted = began
 
     def looked(self, *, began: float, ended: float, further: int) -> None:
-        """Note a look, and how many lanes need not wait any longer by what it has seen."""
+        """Record a poll, and the number of lanes that it allowed to advance."""
         counted = began - self._counted
         known = further > 0 and self._since is not None and counted > 0
         self._rate = (further + self._half_done) / counted if known else 0.0
@@ -45,7 +45,7 @@ class Pace:
         self._since, self._counted, self._took = ended, began, ended - began
 
     def pause(self, now: float, *, waiting: int, ahead: bool) -> float:
-        """Return the seconds until the next look for *waiting* lanes. *ahead*: all their tasks queue on the nodes."""
+        """Return the seconds until the next poll for *waiting* lanes. *ahead* means that all their tasks are queued."""
         if self._since is None:
             return 0.0
         seconds = _BETWEEN

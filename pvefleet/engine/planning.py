@@ -1,4 +1,4 @@
-"""From a procedure to a plan: facts, findings, accepted risks, steps, and whether it would be let through."""
+"""Build the plan of a procedure: its findings, accepted risks and steps, and whether it is refused."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD
 
 _PATIENCE = 4.0
-"""Seconds for which a plan waits for what may come right by itself: a link that missed an answer is back by then."""
+"""Seconds for which planning retries a transient refusal. A link that missed one ping has recovered by then."""
 _PAUSE = 0.5
 _UNREAD = (REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD)
 
 
 @dataclass(frozen=True, slots=True)
 class Planned:
-    """A procedure with all that was decided before consent.
+    """A procedure with everything that was decided before the operator's consent.
 
     Attributes:
-        procedure: with the accepted risks in it.
-        premise: None where it could not be stated; then there are no lanes either.
-        passing: is it refused for nothing but what may come right by itself?
+        procedure: the procedure, including the accepted risks.
+        premise: None if the premise could not be determined. There are no lanes in that case.
+        passing: whether the plan is refused only for reasons that may clear by themselves.
     """
 
     procedure: Procedure[Any]
@@ -45,9 +45,9 @@ class Planned:
 
 
 def about(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept]) -> tuple[Accept, ...]:
-    """Return those of *accepts* that are about *procedure*, where they were given for several changes."""
+    """Return the *accepts* that match a finding of *procedure*, for a command that makes several changes."""
     findings = _findings(procedure, facts)
-    return tuple(one for one in accepts if any(one.covers(finding) for finding in findings))
+    return tuple(accept for accept in accepts if any(accept.covers(finding) for finding in findings))
 
 
 def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, ...]:
@@ -70,7 +70,7 @@ def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, 
 
 
 def plan_calmly(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept], looks: Looks) -> Planned:
-    """Return the plan that is made of *facts*, or of new ones where it is only refused for what may pass."""
+    """Plan from *facts*. While the plan is refused only for transient reasons, poll and retry for a few seconds."""
     time = looks.site.time
     end = time.monotonic() + _PATIENCE
     planned = plan(procedure, facts, accepts)
@@ -81,18 +81,22 @@ def plan_calmly(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequenc
 
 
 def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept]) -> Planned:
-    """Return the plan that *procedure* makes of *facts*; raise UsageError for an accept that does not fit."""
+    """Return the plan of *procedure* for *facts*. Raise UsageError for an invalid ``--accept``."""
     findings = (*identity.identity_findings(facts), *_findings(procedure, facts))
-    weighed = weigh(findings, accepts, always=identity.CODES)
-    require_fit(weighed)
-    # What speaks against one guest keeps that guest, and never the others.
-    refusals = [f"{one.code}:{one.subject}" for one in weighed.refusing if one.code not in procedure.per_guest_codes]
+    risks = weigh(findings, accepts, always=identity.CODES)
+    require_fit(risks)
+    # A per-guest finding excludes only that guest.
+    refusals = [
+        f"{finding.code}:{finding.subject}"
+        for finding in risks.refusing
+        if finding.code not in procedure.per_guest_codes
+    ]
     if hasattr(procedure, "accepted"):
-        keys = tuple(sorted(f"{risk.code}:{risk.subject}" for risk in weighed.taken))
+        keys = tuple(sorted(f"{risk.code}:{risk.subject}" for risk in risks.taken))
         procedure = replace(procedure, accepted=keys)  # type: ignore[type-var]
     premise: Any = None
     lanes: tuple[Lane, ...] = ()
-    idle, way_out = (
+    idle_reason, suggestion = (
         procedure.nothing_to_do_reason,
         f"{PROGRAM} explain {refusals[0].partition(':')[0]}" if refusals else "",
     )
@@ -100,18 +104,18 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         premise = procedure.premise(facts)
         lanes = tuple(procedure.lanes(premise))
     except NothingToDo as nothing:
-        idle = nothing.message
+        idle_reason = nothing.message
     except Refused as refused:
         refusals.append(refused.message)
-        way_out = way_out or refused.hint
+        suggestion = suggestion or refused.hint
     # A source that timed out once may answer on the next poll.
-    passing = any(finding.code in _UNREAD for finding in weighed.refusing)
+    transient = any(finding.code in _UNREAD for finding in risks.refusing)
     if not refusals:
-        shut = _first_gates(lanes, facts)
-        # Where each lane is a matter of its own, one that cannot begin keeps no other from it.
-        if shut and (procedure.stops_all or len(shut) >= sum(not lane.final for lane in lanes)):
-            refusals = [f"{step.id}: {verdict.why}" for step, verdict in shut]
-            passing = not any(verdict.final for _, verdict in shut)
+        blocked = _first_gates(lanes, facts)
+        # If the lanes are independent, a lane that cannot start does not block the others.
+        if blocked and (procedure.stops_all or len(blocked) >= sum(not lane.final for lane in lanes)):
+            refusals = [f"{step.id}: {verdict.why}" for step, verdict in blocked]
+            transient = not any(verdict.final for _, verdict in blocked)
     steps = planned_steps(lanes, facts)
     if not refusals and all(first_unmet(step.done, facts).met for lane in lanes for step in lane.steps):
         steps = ()
@@ -120,23 +124,25 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         procedure=procedure.name,
         steps=steps,
         findings=findings,
-        accepted=weighed.taken,
+        accepted=risks.taken,
         refusals=tuple(refusals),
         confirmation=procedure.confirmation if premise is None else procedure.confirmation_text(premise),
         diff=() if premise is None else procedure.diff(premise),
         guests=procedure.guest_moves(facts),
         summary=procedure.summary if premise is None else procedure.summary_of(premise),
-        idle="" if steps or refusals else idle,
-        next_command=(way_out or procedure.status_command) if refusals else "" if steps else procedure.next_command,
+        idle="" if steps or refusals else idle_reason,
+        next_command=(suggestion or procedure.status_command) if refusals else "" if steps else procedure.next_command,
         impact=procedure.impact(premise, facts) if steps and not refusals else (),
     )
-    return Planned(procedure, facts, premise, lanes, report, passing)
+    return Planned(procedure, facts, premise, lanes, report, transient)
 
 
 def planned_steps(lanes: Sequence[Lane], facts: ClusterFacts) -> tuple[PlannedStep, ...]:
-    """Return the steps of *lanes* as a plan shows them; those that mend only where there is something to mend."""
+    """Return the steps of *lanes* as a plan shows them, without cleanup steps that have nothing to do."""
     return tuple(
-        PlannedStep(step.id, step.title, tuple(f"{one.node}: {one.shown}" for one in step.act), step.timeout, number)
+        PlannedStep(
+            step.id, step.title, tuple(f"{command.node}: {command.shown}" for command in step.act), step.timeout, number
+        )
         for number, lane in enumerate(lanes)
         for step in lane.steps
         if not (step.is_cleanup and first_unmet(step.done, facts).met)
@@ -144,14 +150,14 @@ def planned_steps(lanes: Sequence[Lane], facts: ClusterFacts) -> tuple[PlannedSt
 
 
 def _first_gates(lanes: Sequence[Lane], facts: ClusterFacts) -> list[tuple[Step, Verdict]]:
-    """Return lanes' first steps that are not done yet and could not act, now or within their patience, and why."""
-    shut = []
+    """Return each lane's first pending step, with the verdict, if its gate fails and will not be waited for."""
+    blocked = []
     for lane in lanes:
         for step in lane.steps:
             if first_unmet(step.done, facts).met:
                 continue
             verdict = first_unmet(step.gate, facts)
             if not verdict.met and (verdict.final or not step.gate_timeout):
-                shut.append((step, verdict))
+                blocked.append((step, verdict))
             break
-    return shut
+    return blocked

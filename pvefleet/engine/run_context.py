@@ -1,4 +1,4 @@
-"""What the engine is handed: nodes, a way to look at them, time, a folder. The edge that tests replace."""
+"""Everything that the engine needs from outside: nodes, polling, time and a directory. Tests replace these."""
 
 from __future__ import annotations
 
@@ -17,26 +17,26 @@ T = TypeVar("T")
 
 
 class OnNodes(Protocol):
-    """Work on several nodes side by side."""
+    """Runs a function on several nodes in parallel."""
 
     def __call__(self, work: Callable[[Node], T], nodes: Sequence[Node], seconds: float) -> tuple[Outcome[T], ...]:
-        """Return one outcome per node, in their order; *seconds* is the limit of the work itself."""
+        """Return one outcome per node, in the order of *nodes*. *seconds* is the timeout of *work* itself."""
 
 
 class Clock(Protocol):
-    """Time as the engine needs it."""
+    """The engine's source of time and randomness."""
 
     def monotonic(self) -> float:
-        """Return seconds that only ever go up evenly, whatever becomes of this machine's clock."""
+        """Return a time in seconds that is not affected by changes to the system clock."""
 
     def pause(self, seconds: float) -> None:
-        """Wait."""
+        """Sleep for *seconds*."""
 
     def timestamp(self) -> str:
-        """Return UTC ISO 8601 text."""
+        """Return the current UTC time in ISO 8601 format."""
 
     def nonce(self) -> str:
-        """Return text that no file holds by chance."""
+        """Return a random string that will not occur in a file by chance."""
 
 
 def _nothing_typed(name: str) -> bytes:
@@ -45,7 +45,15 @@ def _nothing_typed(name: str) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class RunContext:
-    """The outside of one run. *folder* is where this machine keeps runs, *typed* gives what an operator has typed."""
+    """The environment of one run.
+
+    Attributes:
+        observe: polls the cluster for the given sections.
+        folder: the local directory that holds the run journals.
+        owner: the operator, as ``user@host``.
+        tell: receives every progress event.
+        typed: returns the secret that the operator has entered under the given name.
+    """
 
     cluster: str
     nodes: Mapping[str, Node]

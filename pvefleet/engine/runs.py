@@ -1,4 +1,4 @@
-"""Runs: start one, go on with one, take one back, put back what one left. Facts, lock, facts again, journal, act."""
+"""Start, resume, undo and abort runs. The order is always: poll, take the lease, poll again, journal, act."""
 
 from __future__ import annotations
 
@@ -33,48 +33,52 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 
 _SECONDS = 10.0
 _STATES = {Phase.STUCK: RunState.STUCK, Phase.REFUSED: RunState.STOPPED, Phase.PAUSED: RunState.PAUSED}
-"""What a run has come to where lanes stopped so; what is worst comes first."""
+"""The state of a run by the phase in which a lane stopped, worst first."""
 _ATTEMPTS = {RunState.UNDONE: "undo: ", RunState.CLEANED: "abort: "}
-"""What is done with a run that does not go on, before its summary."""
+"""The prefix of the summary of an attempt that reverts a run."""
 
 
 def start(
     planned: Planned, site: RunContext, run: str, *, confirmed: str = "", looks: Looks | None = None
 ) -> RunReport:
-    """Run a plan without refusals that was agreed to. Without *looks* it was made by another process.
+    """Execute a plan that has no refusals and that the operator has confirmed.
 
-    Where it raises Refused, nothing was changed; where Interrupted, the run can be resumed; where Superseded, another
-    process has taken it over.
+    Pass no *looks* if another process made the plan.
+
+    Raises:
+        Refused: nothing was changed.
+        Interrupted: the operator interrupted the run, which can be resumed if it is still open.
+        Superseded: another process has taken over the run.
     """
     procedure = planned.procedure
-    mine = Lease(run, 1, site.owner, planned.facts.fingerprint)
-    # A node that will be gone before the run ends keeps nothing of it: its lease would outlive the run.
-    parting = procedure.departing_nodes
-    holders = tuple(site.nodes[node.name] for node in planned.facts.responding_nodes if node.name not in parting)
-    taken = lease.take(mine, holders, site.on_nodes, quorate=_quorate(planned.facts))
+    run_lease = Lease(run, 1, site.owner, planned.facts.fingerprint)
+    # A node that leaves before the run ends gets no lease, because that lease would outlive the run.
+    departing = procedure.departing_nodes
+    holders = tuple(site.nodes[node.name] for node in planned.facts.responding_nodes if node.name not in departing)
+    taken = lease.take(run_lease, holders, site.on_nodes, quorate=_quorate(planned.facts))
     looks = looks or Looks(site)
     try:
-        # Nobody attended to a plan that is as old as this, and nobody else has had a lease since: it is of now.
-        again = planned if looks.last(procedure.reads, calm=taken.calm) is planned.facts else _anew(planned, looks)
-        if again.report.refusals:
-            raise NotNow(f"the cluster has changed since the plan was shown: {again.report.reasons[0]}")
-        if again.premise != planned.premise:
+        # Reuse the plan if its poll is still fresh (there was no prompt) and no other run has held the lease since.
+        current = planned if looks.last(procedure.reads, calm=taken.calm) is planned.facts else _anew(planned, looks)
+        if current.report.refusals:
+            raise NotNow(f"the cluster has changed since the plan was shown: {current.report.reasons[0]}")
+        if current.premise != planned.premise:
             raise NotNow(
                 "the cluster has changed since the plan was shown", hint="run the command again and review the new plan"
             )
         if procedure.keeps_backup:
-            backups.keep(procedure, site, mine, holders)
-        header = _header(planned, site, mine, holders, confirmed)
-        conductor = Scheduler(site, mine, holders, looks, header)
-        _begin(conductor)
+            backups.keep(procedure, site, run_lease, holders)
+        header = _header(planned, site, run_lease, holders, confirmed)
+        scheduler = Scheduler(site, run_lease, holders, looks, header)
+        _begin(scheduler)
     except BaseException:
-        lease.release(mine, holders, site.on_nodes)
+        lease.release(run_lease, holders, site.on_nodes)
         raise
-    return _perform(conductor, procedure, planned.lanes, RunState.DONE, taken.notes)
+    return _perform(scheduler, procedure, planned.lanes, RunState.DONE, taken.notes)
 
 
 def _anew(planned: Planned, looks: Looks) -> Planned:
-    """Return the plan that is made of the cluster as it is now."""
+    """Poll the cluster and plan again, with the same accepted risks."""
     accepts = [Accept(risk.code, risk.subject, risk.reason) for risk in planned.report.accepted]
     return plan_calmly(planned.procedure, looks.new(planned.procedure.reads), accepts, looks)
 
@@ -82,39 +86,39 @@ def _anew(planned: Planned, looks: Looks) -> Planned:
 def resume(
     known: KnownRun, procedure: Procedure[Any], site: RunContext, epoch: int, holders: Sequence[Node]
 ) -> RunReport:
-    """Go on with a run where its journal ends. *epoch* is higher than any before; the *holders* have the lease."""
+    """Continue a run from the end of its journal, taking the lease on *holders*. *epoch* must be the highest yet."""
     return _take_over(known, procedure, site, epoch, holders, lanes_of(known.header, procedure), RunState.DONE)
 
 
 def undo(
     known: KnownRun, procedure: Procedure[Any], site: RunContext, epoch: int, holders: Sequence[Node]
 ) -> RunReport:
-    """Take back what a run has done: the last step first, each by its own undo, through its own gates."""
+    """Revert a run's steps in reverse order. Each is reverted by its own undo step, which has its own gate."""
     lanes, past = lanes_of(known.header, procedure), history(known.entries)
-    back = tuple(lane for lane in (_backwards(one, past) for one in lanes) if lane.steps)
-    report = _take_over(known, procedure, site, epoch, holders, back, RunState.UNDONE)
-    stays = [title for one in lanes for title in _for_good(one, past)]
-    if not stays:
+    undo_lanes = tuple(lane for lane in (_backwards(lane, past) for lane in lanes) if lane.steps)
+    report = _take_over(known, procedure, site, epoch, holders, undo_lanes, RunState.UNDONE)
+    irreversible = [title for lane in lanes for title in _for_good(lane, past)]
+    if not irreversible:
         return report
-    return replace(report, notes=(*report.notes, f"these steps cannot be undone: {first_titles(stays)}"))
+    return replace(report, notes=(*report.notes, f"these steps cannot be undone: {first_titles(irreversible)}"))
 
 
 def clean(
     known: KnownRun, procedure: Procedure[Any], site: RunContext, epoch: int, holders: Sequence[Node]
 ) -> RunReport:
-    """Put back what a run has set for a time, and no more; what it did for good stays done."""
+    """Abort a run: revert its temporary settings, and keep its lasting changes."""
     lanes, past = lanes_of(known.header, procedure), history(known.entries)
-    back = tuple(Lane(steps, one.uses) for one in lanes if (steps := _put_back(one, past)))
-    return _take_over(known, procedure, site, epoch, holders, back, RunState.CLEANED)
+    revert_lanes = tuple(Lane(steps, lane.uses) for lane in lanes if (steps := _put_back(lane, past)))
+    return _take_over(known, procedure, site, epoch, holders, revert_lanes, RunState.CLEANED)
 
 
 def lanes_of(header: Header, procedure: Procedure[Any]) -> tuple[Lane, ...]:
-    """Return the steps of a run, rebuilt from its header."""
+    """Rebuild the lanes of a run from its journal header."""
     return tuple(procedure.lanes(premise_of(header, procedure)))
 
 
 def procedure_of(header: Header, kind: type[Any]) -> Procedure[Any]:
-    """Return the procedure of a run, with the options it was started with; raise BadJournal where they do not fit."""
+    """Rebuild a run's procedure with its original options. Raise BadJournal if they do not match *kind*."""
     procedure: Procedure[Any] = decode(kind, json.loads(header.options))
     return procedure
 
@@ -137,8 +141,8 @@ def _header(planned: Planned, site: RunContext, mine: Lease, holders: Sequence[N
 
 
 def _begin(conductor: Scheduler) -> None:
-    """Keep the header and the first entry here and on every node, before the first intent."""
-    site, mine, holders, header = conductor.site, conductor.lease, conductor.holders, conductor.header
+    """Write the journal's header and first entry locally and on every node, before the first intent."""
+    site, run_lease, holders, header = conductor.site, conductor.lease, conductor.holders, conductor.header
     first = conductor.entry("", TAKEN, taken_by(RunState.DONE, site.owner))
     try:
         copies.keep_header(site.folder, header)
@@ -152,7 +156,7 @@ def _begin(conductor: Scheduler) -> None:
     summary = f"run {header.id}: {header.procedure} on {header.cluster} started by {header.owner}"
 
     def write(node: Node) -> CommandResult:
-        return script(node, text, *mine.arguments(), summary, timeout=_SECONDS)
+        return script(node, text, *run_lease.arguments(), summary, timeout=_SECONDS)
 
     for outcome in site.on_nodes(write, holders, _SECONDS):
         unasked, result = outcome.error, outcome.value
@@ -171,24 +175,26 @@ def _take_over(
     goal: RunState,
 ) -> RunReport:
     facts = site.observe(procedure.reads)
-    wrong = next(identity_findings(facts), None)
-    if wrong is not None:
-        raise Refused(f"{wrong.code}: {wrong.message}", hint=wrong.fix)
+    mismatch = next(identity_findings(facts), None)
+    if mismatch is not None:
+        raise Refused(f"{mismatch.code}: {mismatch.message}", hint=mismatch.fix)
     header = known.header
-    whose = judge(header.fingerprint, {node.name: node.fingerprint for node in facts.responding_nodes}, header.nodes)
-    if whose.whose is Whose.ANOTHER:
-        raise Refused(f"run {header.id} is from another cluster: {whose.why}")
+    judgement = judge(
+        header.fingerprint, {node.name: node.fingerprint for node in facts.responding_nodes}, header.nodes
+    )
+    if judgement.whose is Whose.ANOTHER:
+        raise Refused(f"run {header.id} is from another cluster: {judgement.why}")
     claimed = header if header.fingerprint.known else replace(header, fingerprint=facts.fingerprint)
-    mine = Lease(header.id, epoch, site.owner, claimed.fingerprint)
-    notes = lease.take(mine, holders, site.on_nodes, quorate=_quorate(facts)).notes
+    run_lease = Lease(header.id, epoch, site.owner, claimed.fingerprint)
+    notes = lease.take(run_lease, holders, site.on_nodes, quorate=_quorate(facts)).notes
     if claimed != header:
-        _claim(claimed, site, mine, holders)
-    conductor = Scheduler(site, mine, tuple(holders), Looks(site), claimed, known.entries)
-    return _perform(conductor, procedure, lanes, goal, notes)
+        _claim(claimed, site, run_lease, holders)
+    scheduler = Scheduler(site, run_lease, tuple(holders), Looks(site), claimed, known.entries)
+    return _perform(scheduler, procedure, lanes, goal, notes)
 
 
 def _claim(header: Header, site: RunContext, mine: Lease, holders: Sequence[Node]) -> None:
-    """Write into every copy of a run which cluster it is of. Where one misses that, it is asked for again."""
+    """Add the cluster's fingerprint to every copy of the header. If a copy misses it, the operator is asked again."""
     with contextlib.suppress(OSError):
         copies.keep_header(site.folder, header)
     text = guard.head(header.line)
@@ -202,7 +208,7 @@ def _perform(
     goal: RunState,
     notes: Sequence[str],
 ) -> RunReport:
-    """Play the lanes, journal how it ended, give the lease up where nothing is left open, and report."""
+    """Run the lanes, journal the outcome, release the lease if the run is closed, and return the report."""
     site, run, header, past = conductor.site, conductor.lease.run, conductor.header, conductor.past
     before = history(past) if goal is RunState.DONE else History()
     steps = [step.id for lane in lanes for step in lane.steps if not step.is_cleanup]
@@ -222,24 +228,27 @@ def _perform(
             if not conductor.entries:
                 conductor.note(TAKEN, taken_by(goal, site.owner))
             stops = conductor.play(lanes, before, stops_all=procedure.stops_all)
-            now = _outcome(stops, (*past, *conductor.entries), goal, lanes, stops_all=procedure.stops_all)
-            summary = f"run {run}: {header.procedure} {now}"
-            why = "; ".join(f"{one.step.id}: {one.why}" for one in stops)
-            off = procedure.switched_off if now is RunState.DONE else ()
-            kept = conductor.note(now, why, summary=summary, over=now in CLOSED, switched_off=off)
+            run_state = _outcome(stops, (*past, *conductor.entries), goal, lanes, stops_all=procedure.stops_all)
+            summary = f"run {run}: {header.procedure} {run_state}"
+            why = "; ".join(f"{stop.step.id}: {stop.why}" for stop in stops)
+            powered_off = procedure.switched_off if run_state is RunState.DONE else ()
+            still_leased = conductor.note(
+                run_state, why, summary=summary, over=run_state in CLOSED, switched_off=powered_off
+            )
     except KeyboardInterrupt as error:
         raise _interrupted(conductor, past, lanes, goal) from error
-    more = [*notes, *(_lease_not_released(name, run) for name in kept if name not in off)]
-    more += [backups.note(run)] if procedure.keeps_backup else []
-    more += [
-        f"the copy of the run journal on {name} is incomplete" for name in sorted(conductor.silent.difference(off))
+    all_notes = [*notes, *(_lease_not_released(name, run) for name in still_leased if name not in powered_off)]
+    all_notes += [backups.note(run)] if procedure.keeps_backup else []
+    all_notes += [
+        f"the copy of the run journal on {name} is incomplete"
+        for name in sorted(conductor.silent.difference(powered_off))
     ]
-    if now is RunState.DONE:
-        more += procedure.measured(premise_of(header, procedure), site.observe)
-    # What is taken back is told by the steps that the run was begun with.
+    if run_state is RunState.DONE:
+        all_notes += procedure.measured(premise_of(header, procedure), site.observe)
+    # The report of an undo or abort lists the run's original steps.
     shown = lanes if goal is RunState.DONE else lanes_of(header, procedure)
-    report = report_of(header, (*past, *conductor.entries), shown, procedure, notes=tuple(more))
-    site.tell(RunEvent("ended", run, site.time.timestamp(), title=header.procedure, phase=now))
+    report = report_of(header, (*past, *conductor.entries), shown, procedure, notes=tuple(all_notes))
+    site.tell(RunEvent("ended", run, site.time.timestamp(), title=header.procedure, phase=run_state))
     return report
 
 
@@ -250,42 +259,42 @@ def _lease_not_released(nodes: str, run: str) -> str:
 def _outcome(
     stops: Sequence[Stopped], entries: Sequence[Entry], goal: RunState, lanes: Sequence[Lane], *, stops_all: bool
 ) -> RunState:
-    """Return what a run has come to: its *goal* where no lane stopped. With *stops_all* the lanes belong together."""
+    """Return the state of a run: *goal* if no lane stopped. With *stops_all*, the lanes depend on each other."""
     if not stops:
         return goal
-    if goal is RunState.DONE and not history(entries).acted and all(one.phase is Phase.REFUSED for one in stops):
+    if goal is RunState.DONE and not history(entries).acted and all(stop.phase is Phase.REFUSED for stop in stops):
         return RunState.REFUSED
-    if goal is RunState.DONE and not any(one.phase is Phase.PAUSED for one in stops):
+    if goal is RunState.DONE and not any(stop.phase is Phase.PAUSED for stop in stops):
         if leaves_nothing(entries, lanes):
             return RunState.PARTLY
         if not stops_all:
             return RunState.STOPPED if left_behind(entries, lanes) else RunState.PARTLY
-    return next(state for phase, state in _STATES.items() if any(one.phase is phase for one in stops))
+    return next(state for phase, state in _STATES.items() if any(stop.phase is phase for stop in stops))
 
 
 def _interrupted(conductor: Scheduler, past: Sequence[Entry], lanes: Sequence[Lane], goal: RunState) -> Interrupted:
-    """Journal that the operator interrupted, and return what to raise. What has nothing left to do is over by that."""
+    """Journal an interrupt and return the error to raise. A run that leaves nothing to do is closed."""
     run, entries = conductor.lease.run, (*past, *conductor.entries)
     acted = history(entries).acted
-    begun = {step.id for lane in lanes for step in lane.steps} <= acted | history(entries).ended
-    if goal is RunState.DONE and (begun or not acted) and leaves_nothing(entries, lanes):
+    all_started = {step.id for lane in lanes for step in lane.steps} <= acted | history(entries).ended
+    if goal is RunState.DONE and (all_started or not acted) and leaves_nothing(entries, lanes):
         with contextlib.suppress(NodeError, Superseded, OSError, KeyboardInterrupt):
-            kept = conductor.note(RunState.PARTLY if acted else RunState.REFUSED, "interrupted", over=True)
-            what = "commands already started on the nodes keep running" if acted else "no changes were made"
-            hint = _lease_not_released(", ".join(kept), run) if kept else ""
-            return Interrupted(f"interrupted: run {run} is closed; {what}", hint=hint)
-    rest = "and queued commands may still start"
+            still_leased = conductor.note(RunState.PARTLY if acted else RunState.REFUSED, "interrupted", over=True)
+            consequence = "commands already started on the nodes keep running" if acted else "no changes were made"
+            hint = _lease_not_released(", ".join(still_leased), run) if still_leased else ""
+            return Interrupted(f"interrupted: run {run} is closed; {consequence}", hint=hint)
+    consequence_of_pause = "and queued commands may still start"
     with contextlib.suppress(NodeError, Superseded, OSError, KeyboardInterrupt):
         conductor.note(RunState.PAUSED, "interrupted", pauses=True)
-        rest = rest if conductor.silent else "and no further step starts"
+        consequence_of_pause = consequence_of_pause if conductor.silent else "and no further step starts"
     return Interrupted(
-        f"interrupted: run {run} is paused; commands already started on the nodes keep running, {rest}",
+        f"interrupted: run {run} is paused; commands already started on the nodes keep running, {consequence_of_pause}",
         hint=f"undo the run with run.undo, or resume it: {PROGRAM} run.resume {run}",
     )
 
 
 def _backwards(lane: Lane, past: History) -> Lane:
-    """Return the steps that take back what the lane has done, the last first."""
+    """Return a lane that reverts what *lane* has done, in reverse order."""
     by_id = {step.id: step for step in lane.steps}
     steps: list[Step] = []
     for step in reversed(lane.steps):
@@ -300,30 +309,30 @@ def _backwards(lane: Lane, past: History) -> Lane:
 
 
 def _for_good(lane: Lane, past: History) -> list[str]:
-    """Return the titles of what the lane has done for good: nothing takes it back."""
-    put_back = {step.restored_by for step in lane.steps}
+    """Return the titles of the lane's steps that have acted and cannot be undone."""
+    restoring = {step.restored_by for step in lane.steps}
     return [
         step.title
         for step in lane.steps
         if step.act
         and step.id in past.acted
-        and not (step.undo or step.restored_by or step.is_cleanup or step.id in put_back)
+        and not (step.undo or step.restored_by or step.is_cleanup or step.id in restoring)
     ]
 
 
 def _put_back(lane: Lane, past: History) -> tuple[Step, ...]:
-    """Return the steps that put back what the lane has set for a time and not put back yet, the last first."""
+    """Return the steps that revert the lane's remaining temporary settings, in reverse order."""
     by_id = {step.id: step for step in lane.steps}
     steps = []
     for step in reversed(lane.steps):
-        back = by_id[step.restored_by] if step.restored_by else step.undo if step.temporary else None
-        if back is not None and step.id in past.acted and back.id not in past.ended:
-            steps.append(back)
+        revert = by_id[step.restored_by] if step.restored_by else step.undo if step.temporary else None
+        if revert is not None and step.id in past.acted and revert.id not in past.ended:
+            steps.append(revert)
     return tuple(dict.fromkeys(steps))
 
 
 def _quorate(facts: ClusterFacts) -> tuple[str, ...]:
-    """The members through which /etc/pve can be written now; that of a node on its own is nobody else's."""
+    """Return the members that can write to the shared /etc/pve now. A standalone node's /etc/pve is not shared."""
     return tuple(
         node.name
         for node in facts.responding_nodes

@@ -1,7 +1,7 @@
-"""Plays a run: answers the effects of its lanes with real facts, real commands and real time, and journals them.
+"""Execute a run: perform the effects of its lanes with real polls, commands and time, and journal the results.
 
-Lanes side by side go round by round: what they have to journal is written together, what they run is run together, and
-one look at the cluster serves all of them. So a run of hundreds of lanes looks no more often than one of a single lane.
+Parallel lanes advance in rounds. Each round writes their journal entries together, runs their commands together, or
+polls the cluster once for all of them. A run with hundreds of lanes therefore polls no more often than a run with one.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ _SECONDS = 10.0
 
 @dataclass
 class _Player:
-    """A lane that is being played, and the effect that it asks for; None at its end."""
+    """A running lane and the effect that it is waiting for, which is None once the lane has ended."""
 
     lane: Lane
     _effects: Generator[Effect, Any, Stopped | None]
@@ -63,7 +63,7 @@ class _Player:
         self.answer(None)
 
     def answer(self, value: Any) -> None:
-        """Answer what it has asked for; it asks for the next thing, or is at its end."""
+        """Send the result of the current effect to the lane, and store its next effect or its outcome."""
         self.settling = None
         try:
             self.effect = self._effects.send(value)
@@ -72,11 +72,11 @@ class _Player:
 
     @property
     def at_the_end(self) -> bool:
-        """Does it play its last step?"""
+        """Whether the lane is at its last step."""
         return self.effect is not None and self.effect.step.id == self.lane.steps[-1].id
 
     def reads(self, now: float) -> Reads:
-        """Return what it needs to see next."""
+        """Return the sections that the lane needs from the next poll."""
         if isinstance(self.effect, Observe):
             return self.effect.reads
         step = self.effect.step  # type: ignore[union-attr]
@@ -88,9 +88,12 @@ class _Player:
 
 @dataclass
 class Scheduler:
-    """One process's attempt at a run. Its holders have the lease and the journal; who is silent missed an entry.
+    """One process's attempt at a run.
 
-    *past* holds the journal entries of earlier attempts.
+    Attributes:
+        holders: the nodes that hold the lease and a copy of the journal.
+        past: the journal entries of earlier attempts.
+        silent: the hosts whose copy of the journal has missed an entry.
     """
 
     site: RunContext
@@ -112,23 +115,23 @@ class Scheduler:
         self._locks = LockWaiter(self.site)
 
     def play(self, lanes: Sequence[Lane], history: History, *, stops_all: bool) -> tuple[Stopped, ...]:
-        """Play all lanes, side by side as far as what they use allows, and return where some stopped."""
+        """Run all lanes, in parallel as far as their ``uses`` allow. Return where lanes have stopped."""
         for step in (step for lane in lanes for step in lane.steps):
-            # One that only mends goes by the number of the step that it makes way for.
+            # A cleanup step shares the number of the step that follows it.
             self._position[step.id] = self.count + 1
             self.count += not step.is_cleanup
         waiting, final = [lane for lane in lanes if not lane.final], [lane for lane in lanes if lane.final]
         playing, stops = list[_Player](), list[Stopped]()
         while True:
-            for player in [one for one in playing if one.effect is None]:
+            for player in [player for player in playing if player.effect is None]:
                 playing.remove(player)
                 if player.stopped is not None:
                     stops.append(player.stopped)
                     self._stopping |= stops_all or player.stopped.phase is Phase.PAUSED
-            # Whose turn has come begins with this round, not after it.
+            # Admit waiting lanes now, so that they take part in this round.
             if not self._stopping:
                 waiting = self._admit(waiting, playing, history)
-            if any(one.effect is None for one in playing):
+            if any(player.effect is None for player in playing):
                 continue
             if playing:
                 self._round(playing, last=not waiting)
@@ -138,19 +141,19 @@ class Scheduler:
                 return tuple(stops)
 
     def _admit(self, waiting: Sequence[Lane], playing: list[_Player], history: History) -> list[Lane]:
-        """Begin the lanes that there is room for, and return the others."""
+        """Start the lanes whose resources have a free slot, and return the other lanes."""
         used = Counter(use.name for player in playing for use in player.lane.uses)
-        left = []
+        still_waiting = []
         for lane in waiting:
             if all(used[use.name] < use.max_parallel for use in lane.uses):
                 used.update(use.name for use in lane.uses)
                 playing.append(_Player(lane, drive(lane, history)))
             else:
-                left.append(lane)
-        return left
+                still_waiting.append(lane)
+        return still_waiting
 
     def _round(self, playing: Sequence[_Player], *, last: bool) -> None:
-        """Answer the players that need no look, else look once for all. With *last* no lane waits for a place."""
+        """Serve the lanes that need no poll, or else poll once for all. *last* means that no lane is queued."""
         if records := _asking(Record, playing):
             self._record(records)
         elif acts := _asking(Act, playing):
@@ -159,34 +162,36 @@ class Scheduler:
             self._wait(playing, last=last)
 
     def _remember(self, players: Sequence[_Player]) -> bool:
-        """Answer those to whom what was seen a moment ago is good enough; are there any?"""
+        """Serve the lanes that accept cached facts, and return whether there were any."""
         answers = [
-            (one, facts)
-            for one in players
-            if isinstance(one.effect, Observe) and one.effect.recent and (facts := self.looks.last(one.effect.reads))
+            (player, facts)
+            for player in players
+            if isinstance(player.effect, Observe)
+            and player.effect.recent
+            and (facts := self.looks.last(player.effect.reads))
         ]
         for player, facts in answers:
             player.answer(facts)
         return bool(answers)
 
     def _record(self, players: Sequence[_Player]) -> None:
-        records = [one.effect for one in players if isinstance(one.effect, Record)]
-        # Nobody needs to know that there was nothing to mend.
-        told = [one for one in records if not (one.step.is_cleanup and one.phase is Phase.ALREADY)]
-        # What a step has come to can be seen: it is written down with what comes next, before anything else is done.
-        self._unwritten += [self.entry(one.step.id, one.phase, one.why) for one in told]
-        for one in told:
-            self._tell("step", one.step, phase=one.phase, why=one.why)
+        records = [player.effect for player in players if isinstance(player.effect, Record)]
+        # A cleanup step that had nothing to do is neither journaled nor reported.
+        reported = [record for record in records if not (record.step.is_cleanup and record.phase is Phase.ALREADY)]
+        # An outcome can be observed again, so it is buffered and written with the next entry, before any other action.
+        self._unwritten += [self.entry(record.step.id, record.phase, record.why) for record in reported]
+        for record in reported:
+            self._tell("step", record.step, phase=record.phase, why=record.why)
         for player in players:
             player.answer(None)
 
     def _act(self, players: Sequence[_Player]) -> None:
-        """Run the commands of these players' steps."""
+        """Run the commands of the current steps of *players*."""
         if self._stopping:
             for player in players:
                 player.answer(Pausing("not started, because another step of this run has stopped"))
             return
-        steps = [one.effect.step for one in players if isinstance(one.effect, Act)]
+        steps = [player.effect.step for player in players if isinstance(player.effect, Act)]
         if self._locks.wait(steps, lambda step, why, left: self._tell("waiting", step, why=why, left=left)):
             for player in players:
                 player.answer(Delayed())
@@ -195,18 +200,20 @@ class Scheduler:
         before = [entry.line for entry in self._unwritten]
         for step in steps:
             self._tell("step", step, phase=Phase.INTENT)
-        deeds = [StepExecution(step, self.entry(step.id, Phase.INTENT), step_execution.legs(step)) for step in steps]
-        # Who acts writes down at once what has come up before and what it is about to do.
-        active = {leg[0] for deed in deeds for leg in deed.next}
+        executions = [
+            StepExecution(step, self.entry(step.id, Phase.INTENT), step_execution.legs(step)) for step in steps
+        ]
+        # The nodes that act write the buffered entries together with the intent, in the script that runs the commands.
+        active = {batch[0] for execution in executions for batch in execution.next}
         self._write_down(but=active)
-        self._keep([deed.intent for deed in deeds])
+        self._keep([execution.intent for execution in executions])
         self.looks.outdate()
         self._pace.acted(self.site.time.monotonic(), at_work=tasks.at_once(steps))
-        missed = step_execution.run(deeds, self.site, self.lease, before=before, without_lease=without_lease)
+        missed = step_execution.run(executions, self.site, self.lease, before=before, without_lease=without_lease)
         if before:
             self.silent = (self.silent - active) | missed
-        for player, deed in zip(players, deeds, strict=True):
-            player.answer(deed.answer)
+        for player, execution in zip(players, executions, strict=True):
+            player.answer(execution.answer)
 
     def _add_late_nodes(self, steps: Sequence[Step]) -> dict[str, str]:
         """Take the lease on the nodes of *steps* that lack it. Return the reason for each node where that failed."""
@@ -227,12 +234,12 @@ class Scheduler:
         return failures
 
     def _wait(self, players: Sequence[_Player], *, last: bool) -> None:
-        """Look once for all who need it; where nobody gets further by that, let some time go by."""
+        """Poll once for all waiting lanes, and pause if none of them advances."""
         self._write_down()
         time = self.site.time
         for player in players:
             player.settling = player.settling or _settling(player.effect, time.monotonic())
-        # The last ones of many are waited for together: nothing comes after them for which one would be too late.
+        # The last queued tasks are watched together, because no later step would be delayed by that.
         together = last and all(player.lane.ahead and player.at_the_end for player in players)
         watched = self._watch(players) if together or len(players) == 1 else 0.0
         if len(players) > MANY and not watched:
@@ -241,7 +248,7 @@ class Scheduler:
         began = time.monotonic()
         reads = Reads().union(*(player.reads(began) for player in players))
         facts = self.looks.new(reads)
-        now, further = time.monotonic(), 0
+        now, advanced = time.monotonic(), 0
         for player in players:
             settling = player.settling
             answer: ClusterFacts | Verdict | None = facts
@@ -251,18 +258,20 @@ class Scheduler:
                     self._tell_waiting(player, settling, now, alone=len(players) == 1)
                     continue
             player.answer(answer)
-            further += 1
-        self._pace.looked(began=began, ended=now, further=further)
-        if not further and (watched or len(players) <= MANY):
-            pause = min(one.settling.pause(now, self.site.poll_seconds) for one in players if one.settling is not None)
+            advanced += 1
+        self._pace.looked(began=began, ended=now, further=advanced)
+        if not advanced and (watched or len(players) <= MANY):
+            pause = min(
+                player.settling.pause(now, self.site.poll_seconds) for player in players if player.settling is not None
+            )
             time.pause(max(0.0, pause - watched))
 
     def _watch(self, players: Sequence[_Player]) -> float:
-        """Let nodes tell when a look is worth it, where the steps know how, and return how many seconds that took."""
+        """Run the steps' ``watch`` commands, which exit when a poll is worthwhile. Return the seconds spent."""
         watches: dict[str, Command] = {}
         for player in players:
             effect, settling = player.effect, player.settling
-            # What has only to stay as it is needs none.
+            # A step whose checks pass and only have to stay stable needs no watch.
             if isinstance(effect, Settle) and (settling is None or settling.held_since is None):
                 watches.update((watch.node, watch) for watch in effect.step.watch)
         if not watches:
@@ -276,7 +285,7 @@ class Scheduler:
         return self.site.time.monotonic() - began
 
     def _tell_waiting(self, player: _Player, settling: Settling, now: float, *, alone: bool) -> None:
-        """Tell what is waited for; of many lanes only what is new."""
+        """Report what a lane is waiting for. If there are several lanes, report only changes."""
         if alone or player.told != settling.why:
             player.told = settling.why
             self._tell("waiting", settling.step, why=settling.why, left=settling.left(now))
@@ -291,17 +300,17 @@ class Scheduler:
         pauses: bool = False,
         switched_off: Collection[str] = (),
     ) -> tuple[str, ...]:
-        """Journal one entry about the run on all copies; return the nodes that keep the lease although it is over.
+        """Journal an entry about the run itself on all copies. Return the nodes that failed to release the lease.
 
         Args:
-            summary: a line for the nodes' logs, or empty.
-            over: give the lease up as well.
-            pauses: let nothing begin that waits on the nodes for its turn, until somebody goes on with the run.
-            switched_off: nodes that the run has powered off. They may still answer, but have given up their lease.
+            summary: a line for the nodes' system logs, or empty.
+            over: the run is closed, so release the lease too.
+            pauses: keep queued commands from starting until the run is resumed.
+            switched_off: nodes that the run has powered off. They may still answer, but have released their lease.
         """
         self._unwritten.append(self.entry("", phase, why))
-        script_of = partial(guard.append, summary=summary, over=over, pauses=pauses)
-        missed = self._write_down(script_of, switched_off=switched_off)
+        build_script = partial(guard.append, summary=summary, over=over, pauses=pauses)
+        missed = self._write_down(build_script, switched_off=switched_off)
         return lease.release(self.lease, missed, self.site.on_nodes) if over and missed else ()
 
     def _write_down(
@@ -311,7 +320,7 @@ class Scheduler:
         but: Collection[str] = (),
         switched_off: Collection[str] = (),
     ) -> tuple[Node, ...]:
-        """Journal what has come up, here and on the holders of the lease, *but* some; return those that missed it."""
+        """Write the buffered entries locally and on all holders not in *but*. Return the nodes that missed them."""
         entries, self._unwritten = self._unwritten, []
         if not entries:
             return ()
@@ -335,14 +344,14 @@ class Scheduler:
         return tuple(missed)
 
     def _keep(self, entries: Sequence[Entry]) -> None:
-        """Write entries down here. A disk that is full by now stops nothing: the nodes have them."""
+        """Write entries to the local journal. A full disk does not stop the run, because the nodes have copies."""
         try:
             copies.keep(self.site.folder, self.lease.run, entries)
         except OSError:
             self.silent.add("this workstation")
 
     def entry(self, step: str, phase: str, why: str = "") -> Entry:
-        """Return a new entry, which nobody has written down yet."""
+        """Create the next journal entry, without writing it."""
         entry = Entry(self.lease.epoch, len(self.entries) + 1, self.site.time.timestamp(), step, phase, why)
         self.entries.append(entry)
         return entry
@@ -370,7 +379,7 @@ def _asking(kind: type[Any], playing: Sequence[_Player]) -> list[_Player]:
 
 
 def _settling(effect: Effect | None, now: float) -> Settling | None:
-    """Return how long and for what an effect waits; None where one look is enough."""
+    """Return the wait state for an effect that polls repeatedly, or None if one poll is enough."""
     match effect:
         case Settle():
             return Settling(effect.step, effect.checks, now, effect.step.timeout, effect.step.stable_for)

@@ -1,4 +1,4 @@
-"""Waiting until a step's checks hold and have held, look after look. Decides alone: no look, no clock of its own."""
+"""Decide, poll by poll, whether a step's checks have passed for long enough. No I/O and no clock."""
 
 from __future__ import annotations
 
@@ -13,31 +13,33 @@ from pvefleet.engine.procedure import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 
 _LATEST = 5.0
-"""Seconds between two looks at a cluster that is coming well again, after a long time."""
+"""Maximum seconds between two polls, reached during a long wait."""
 _LATE = 0.05
-"""Seconds by which the look that ends a wait may be late: one that is early has to be made again."""
+"""Seconds by which the poll that ends a stability period is delayed, because an early poll must be repeated."""
 _HELD = 1.0
-"""Seconds between two looks at what is well and has to stay so."""
+"""Seconds between two polls during a stability period."""
 _SHARE = 20
-"""Whoever has waited for a minute does not need to know within half a second: a look every 20th of the time."""
+"""The polling interval grows to a 20th of the time waited: after a minute, half a second no longer matters."""
 _EAGER = 2.0
-"""Seconds in which most steps are through: one look follows another. Each starts dozens of processes on every node."""
+"""Seconds in which most steps finish. Only then do polls follow closely, because each loads every node."""
 _SHORTEST = 0.1
-"""Seconds that are worth a word: what took less was done at once."""
+"""The shortest duration that is reported, in seconds. Anything faster counts as immediate."""
 _LOOKS = 3
-"""So many looks at least before it is given up: on a busy node a single one may take all of the time, or see half."""
+"""Minimum number of polls before a timeout. On a busy node, one poll may use up the time or be incomplete."""
 
 
 @dataclass
 class Settling:
-    """One step that is waited for.
+    """The state of waiting for one step's checks.
 
     Attributes:
-        start: since when, in seconds.
-        twice: has what is final to be seen by two looks? A look is not of one moment: it may show a lock, and not the
-            task that has ended right before or begun right after.
-        why: what was missing at the last look.
-        held_since: the beginning of the first look since which the checks have held; None while they do not.
+        start: the monotonic time at which the wait began.
+        within: the timeout in seconds.
+        hold: seconds for which the checks must keep passing.
+        twice: accept a final verdict only from two consecutive polls. A poll is not an atomic snapshot: it can show a
+            lock but miss the task that ended just before or started just after.
+        why: the unmet condition at the last poll.
+        held_since: the start of the first poll since which the checks have passed, or None while they fail.
     """
 
     step: Step
@@ -55,28 +57,28 @@ class Settling:
     _took: str = ""
 
     def judge(self, facts: ClusterFacts, *, began: float, now: float) -> Verdict | None:
-        """Return the verdict on a look that *began* then and has ended *now*; None while waiting may help.
+        """Evaluate a poll that lasted from *began* to *now*. Return the verdict, or None to keep waiting.
 
-        A check that fails while all are held starts the time anew.
+        A check that fails during the stability period restarts that period.
         """
         self._look = now - began
         self._looks += 1
         verdict = first_unmet(self.checks, facts)
-        lost, self._lost = self._lost, verdict.final
+        was_final, self._lost = self._lost, verdict.final
         self.why = verdict.why
         if verdict.met:
-            seen = self.step.steady(facts) if self.step.steady else None
-            if self.held_since is None or seen != self._steady:
-                self.held_since, self._steady = began, seen
+            steady_value = self.step.steady(facts) if self.step.steady else None
+            if self.held_since is None or steady_value != self._steady:
+                self.held_since, self._steady = began, steady_value
                 self._took = self._how_long(began, now)
             if now - self.held_since >= self.hold:
                 return Verdict(True, self._took)
             self.why = f"checks pass; confirming stability for another {ceil(self.hold - (now - self.held_since))} s"
-        elif verdict.final and (lost or not (self.twice or verdict.needs_second_poll)):
+        elif verdict.final and (was_final or not (self.twice or verdict.needs_second_poll)):
             return verdict
         else:
             self.held_since = None
-        # What is well but does not stay so gets as long again as it has to be held, and no longer.
+        # While the checks pass, extend the timeout by twice the stability period, so that a flapping state still ends.
         end = self.start + self.within + (0.0 if self.held_since is None else 2 * self.hold)
         if now >= end and self._looks >= _LOOKS:
             return verdict if not verdict.met else unmet("the checks passed, but the state did not stay stable")
@@ -88,19 +90,19 @@ class Settling:
         return f"within {_exact(now - self.start)}" if self.step.timed else ""
 
     def may_end(self, now: float) -> bool:
-        """May a look that begins now be the last one? That is thought of the first, and of one at the end of a hold."""
+        """Check whether a poll that starts now may be the last: the first poll, or the end of a stability period."""
         if self.held_since is None:
             return self.hold == 0 and self._look == 0
         return now + self._look >= self.held_since + self.hold
 
     def left(self, now: float) -> float:
-        """Return the seconds until it is given up."""
+        """Return the seconds until the timeout."""
         return max(0.0, self.start + self.within - now)
 
     def pause(self, now: float, soonest: float = POLL_SECONDS) -> float:
-        """Return the seconds until another look is worth it: *soonest* at least, unless all has only to stay well.
+        """Return the seconds until the next poll, which is at least *soonest* except during a stability period.
 
-        A long wait spends a quarter of its time looking. The look that ends a hold ends when its time is over.
+        A long wait spends a quarter of its time polling. The last poll of a stability period ends with that period.
         """
         if self.held_since is not None:
             return max(0.0, min(_HELD, self.held_since + self.hold + _LATE - self._look - now))
@@ -110,5 +112,5 @@ class Settling:
 
 
 def _exact(seconds: float) -> str:
-    """Return how long something took: how soon a link takes over is a matter of tenths."""
+    """Format a duration, with tenths of a second if it is short: a link failover takes only that long."""
     return f"{seconds:.1f} s" if seconds < 10 else duration(seconds)

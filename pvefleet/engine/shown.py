@@ -1,4 +1,4 @@
-"""A run as an operator is shown it: every step's last word, what is still set, and what to do now."""
+"""Build the report of a run from its journal: each step's state, remaining temporary settings, and next actions."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from pvefleet.engine.procedure import Lane, Procedure, Step
 
 _TITLES_SHOWN = 5
 WAITING = "waiting"
-"""The phase of a step that nothing has happened to yet."""
+"""The phase of a step that has no journal entry yet."""
 
 
 def left_behind(entries: Sequence[Entry], lanes: Sequence[Lane]) -> tuple[str, ...]:
-    """Return what the run has set for a time and not put back yet, one line each."""
+    """Return the titles of the steps whose temporary settings have not been reverted yet."""
     past = history(entries)
     return tuple(
         step.title
@@ -31,7 +31,7 @@ def left_behind(entries: Sequence[Entry], lanes: Sequence[Lane]) -> tuple[str, .
 
 
 def leaves_nothing(entries: Sequence[Entry], lanes: Sequence[Lane]) -> bool:
-    """Has a run left nothing half done and nothing set? Then whoever wants the rest of it begins anew."""
+    """Check that a run has left no half-done work or temporary setting, so that a new run can do the rest."""
     if left_behind(entries, lanes):
         return False
     past = history(entries)
@@ -60,10 +60,10 @@ def all_commands_succeeded(past: History, lanes: Sequence[Lane]) -> bool:
 
 
 def told_steps(lanes: Sequence[Lane], entries: Sequence[Entry]) -> tuple[Step, ...]:
-    """Return the steps that a run is said to have: without those that were there to mend, and had nothing to."""
+    """Return the steps to report, which excludes cleanup steps that had nothing to do."""
     last = _last_words(entries)
-    mended = {name for name, entry in last.items() if entry.phase != Phase.ALREADY}
-    return tuple(step for lane in lanes for step in lane.steps if not step.is_cleanup or step.id in mended)
+    acted = {name for name, entry in last.items() if entry.phase != Phase.ALREADY}
+    return tuple(step for lane in lanes for step in lane.steps if not step.is_cleanup or step.id in acted)
 
 
 def report_of(
@@ -74,7 +74,7 @@ def report_of(
     *,
     notes: tuple[str, ...] = (),
 ) -> RunReport:
-    """Return the report of a run with these *lanes*; *notes* are what else has to be said."""
+    """Return the report of a run with these *lanes*, including the additional *notes*."""
     last = _last_words(entries)
     known = {step.id for lane in lanes for step in lane.steps}
     undoing = {step.undo.id: step.undo.title for lane in lanes for step in lane.steps if step.undo}
@@ -82,44 +82,44 @@ def report_of(
         _step(step.id, step.title, last.get(step.id), check_only=not step.act) for step in told_steps(lanes, entries)
     ]
     steps += [_step(name, undoing.get(name, name), entry) for name, entry in last.items() if name not in known]
-    now = state(entries)
+    run_state = state(entries)
     guests: tuple[GuestMove, ...] = ()
     premise, left = premise_of(header, procedure), left_behind(entries, lanes)
-    ways: tuple[str, ...] = ()
+    advice: tuple[str, ...] = ()
     next_command = procedure.status_command
     past = history(entries)
     recovery_notes, recovery_command = procedure.recovery(premise, past.acted) if past.acted else ((), "")
     stuck = [name for name, entry in last.items() if entry.phase == Phase.STUCK]
-    instead = tuple(dict.fromkeys(way for name in stuck for way in procedure.alternatives(name)))
-    if now is RunState.DONE:
-        guests, ways, next_command = (
+    alternatives = tuple(dict.fromkeys(alternative for name in stuck for alternative in procedure.alternatives(name)))
+    if run_state is RunState.DONE:
+        guests, advice, next_command = (
             procedure.moved(premise),
             procedure.follow_up_notes(premise),
             procedure.next_command,
         )
-    elif now is RunState.UNDONE:
-        ways, next_command = procedure.after_undo, ""
-    elif now is RunState.CLEANED:
-        ways, next_command = (*_kept_by_abort(past, lanes), *recovery_notes), recovery_command
-    elif now is RunState.PARTLY:
+    elif run_state is RunState.UNDONE:
+        advice, next_command = procedure.after_undo, ""
+    elif run_state is RunState.CLEANED:
+        advice, next_command = (*_kept_by_abort(past, lanes), *recovery_notes), recovery_command
+    elif run_state is RunState.PARTLY:
         follow_up = procedure.follow_up_notes(premise) if past.acted and all_commands_succeeded(past, lanes) else ()
-        ways, next_command = (*follow_up, *recovery_notes, *instead), recovery_command or next_command
-    elif now not in CLOSED:
-        ways = (*recovery_notes, *instead, *_ways(header.id, left=bool(left)))
+        advice, next_command = (*follow_up, *recovery_notes, *alternatives), recovery_command or next_command
+    elif run_state not in CLOSED:
+        advice = (*recovery_notes, *alternatives, *_ways(header.id, left=bool(left)))
         next_command = next_command if stuck else f"{PROGRAM} run.resume {header.id}"
-    if next_command and not any(says(way, next_command) for way in ways):
-        ways = (*ways, next_command)
+    if next_command and not any(says(line, next_command) for line in advice):
+        advice = (*advice, next_command)
     return RunReport(
         id=header.id,
         cluster=header.cluster,
         procedure=header.procedure,
-        state=now,
+        state=run_state,
         owner=header.owner,
         started=header.started,
         steps=tuple(steps),
         accepted=header.accepted,
         left=left,
-        next=ways,
+        next=advice,
         notes=notes,
         guests=guests,
         summary=procedure.summary_of(premise),
@@ -162,12 +162,12 @@ def first_titles(titles: Sequence[str]) -> str:
 
 
 def premise_of(header: Header, procedure: Procedure[Any]) -> Any:
-    """Return the facts that the run's plan rests on, from its header."""
+    """Decode a run's premise from its header."""
     return decode(procedure.premise_type, json.loads(header.premise))
 
 
 def _last_words(entries: Sequence[Entry]) -> dict[str, Entry]:
-    """Return what was noted last of each step."""
+    """Return each step's last journal entry, ignoring entries of phase RESULT."""
     return {entry.step: entry for entry in entries if entry.step and entry.phase != Phase.RESULT}
 
 
@@ -178,10 +178,10 @@ def _step(name: str, title: str, entry: Entry | None, *, check_only: bool = Fals
 
 
 def _ways(run: str, *, left: bool) -> tuple[str, ...]:
-    """Return what can be done with a run that is open."""
-    what = "abort the run and revert its temporary settings" if left else "abort the run and keep its changes"
+    """Return the commands that abort, undo and resume an open run."""
+    abort = "abort the run and revert its temporary settings" if left else "abort the run and keep its changes"
     return (
-        f"{what}: {PROGRAM} run.clean --run {run}",
+        f"{abort}: {PROGRAM} run.clean --run {run}",
         f"undo the run: {PROGRAM} run.undo {run}",
         f"resume the run: {PROGRAM} run.resume {run}",
     )

@@ -1,4 +1,4 @@
-"""Running the commands of steps: those of one step in their order, those of several side by side."""
+"""Run the commands of steps: in order within one step, and in parallel across steps."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _Said = CommandResult | NodeError
 
 @dataclass
 class StepExecution:
-    """A step that acts. Its answer is why nothing was run, else what the first command that failed said, or None."""
+    """A step whose commands are running. *answer* is why nothing was run, the first command's error, or None."""
 
     step: Step
     intent: Entry
@@ -34,12 +34,12 @@ class StepExecution:
 
     @property
     def next(self) -> list[Leg]:
-        """What may run now: what comes first, or all at once where every node is by itself."""
+        """The batches that may run now: the first one, or all of them if the step is parallel."""
         return self.left if self.step.parallel else self.left[:1]
 
     def take(self, leg: Leg, said: NotRun | Failed | None) -> None:
-        """Note what became of one of those."""
-        self.left = [one for one in self.left if one is not leg]
+        """Record the result of one batch."""
+        self.left = [pending for pending in self.left if pending is not leg]
         if isinstance(said, NotRun):
             self.left = []
             if not self._ran or isinstance(said, Declined):
@@ -54,9 +54,9 @@ class StepExecution:
 
 
 def legs(step: Step) -> list[Leg]:
-    """Return a step's commands, those that follow one another on one node together."""
+    """Group a step's commands into batches of consecutive commands for the same node."""
     groups: list[Leg] = []
-    for command in sorted(step.act, key=lambda one: one.node) if step.parallel else step.act:
+    for command in sorted(step.act, key=lambda command: command.node) if step.parallel else step.act:
         if groups and groups[-1][0] == command.node:
             groups[-1] = (command.node, (*groups[-1][1], command))
         else:
@@ -72,23 +72,25 @@ def run(
     before: Sequence[str] = (),
     without_lease: Mapping[str, str] | None = None,
 ) -> set[str]:
-    """Run the commands of all *deeds*; each has its answer afterwards.
+    """Run the commands of all *deeds*, and store each step's result in its execution.
 
-    The nodes that act first also write *before*, lines that their journals still lack. Returned are those of them that
-    may have missed these. Raises Superseded where another process has taken the run over.
-    Nothing is run on the nodes in *without_lease*, which gives the reason for each.
+    The nodes that act first also write the pending journal lines in *before*. Return the nodes that may have missed
+    these lines. Nothing is run on the nodes in *without_lease*, which gives the reason for each. Raise Superseded if
+    another process has taken over the run.
     """
     missed: set[str] = set()
-    while open_ones := [deed for deed in deeds if deed.left]:
-        at: dict[str, list[tuple[StepExecution, Leg]]] = {}
-        for deed in open_ones:
-            for leg in deed.next:
-                at.setdefault(leg[0], []).append((deed, leg))
+    while unfinished := [execution for execution in deeds if execution.left]:
+        batches_by_node: dict[str, list[tuple[StepExecution, Leg]]] = {}
+        for execution in unfinished:
+            for batch in execution.next:
+                batches_by_node.setdefault(batch[0], []).append((execution, batch))
         nonce = site.time.nonce()
-        parts = {name: [_part(*one, site) for one in there] for name, there in at.items()}
-        texts = {name: guard.act(some, nonce=nonce, before=before) for name, some in parts.items()}
-        commands = {name: [command for part in some for command in part.commands] for name, some in parts.items()}
-        limits = {name: guard.seconds(some) + WAIT for name, some in commands.items()}
+        parts = {name: [_part(*item, site) for item in batches] for name, batches in batches_by_node.items()}
+        texts = {name: guard.act(node_parts, nonce=nonce, before=before) for name, node_parts in parts.items()}
+        commands = {
+            name: [command for part in node_parts for command in part.commands] for name, node_parts in parts.items()
+        }
+        limits = {name: guard.seconds(node_commands) + WAIT for name, node_commands in commands.items()}
 
         def work(node: Node, texts: dict[str, str] = texts, limits: dict[str, float] = limits) -> _Said:
             if without_lease and node.name in without_lease:
@@ -98,15 +100,15 @@ def run(
             except NodeError as error:
                 return error
 
-        for outcome in site.on_nodes(work, [site.nodes[name] for name in at], max(limits.values())):
+        for outcome in site.on_nodes(work, [site.nodes[name] for name in batches_by_node], max(limits.values())):
             if outcome.error is not None and outcome.error.exit_code is ExitCode.BUG:
                 raise outcome.error.__cause__ or outcome.error
             written = isinstance(outcome.value, CommandResult) and outcome.value.exit in (Guard.OK, Guard.PAUSED)
             missed |= {outcome.node} if before and not written else set()
-            there = at[outcome.node]
-            answers = _understood(outcome.node, outcome.value, nonce, len(there))
-            for (deed, leg), answer in zip(there, answers, strict=True):
-                deed.take(leg, answer)
+            batches = batches_by_node[outcome.node]
+            answers = _understood(outcome.node, outcome.value, nonce, len(batches))
+            for (execution, batch), answer in zip(batches, answers, strict=True):
+                execution.take(batch, answer)
         before = ()
     return missed
 
@@ -114,12 +116,15 @@ def run(
 def _part(deed: StepExecution, leg: Leg, site: RunContext) -> Part:
     name, commands = leg
     result = replace(deed.intent, phase="result", why=name)
-    whole = [replace(one, stdin=site.typed(one.stdin_prompt)) if one.stdin_prompt else one for one in commands]
-    return Part(whole, deed.intent.line, result.line)
+    with_input = [
+        replace(command, stdin=site.typed(command.stdin_prompt)) if command.stdin_prompt else command
+        for command in commands
+    ]
+    return Part(with_input, deed.intent.line, result.line)
 
 
 def _understood(name: str, answer: _Said | None, nonce: str, count: int) -> Sequence[NotRun | Failed | None]:
-    """Return what a node's answer means for each of the steps that it was handed; None where nothing is known."""
+    """Return the result of each step in a node's response. None means that no failure is known."""
     if answer is None or isinstance(answer, TimedOut | OutcomeUnknown):
         return [None] * count
     if isinstance(answer, NodeError):
@@ -131,8 +136,8 @@ def _understood(name: str, answer: _Said | None, nonce: str, count: int) -> Sequ
         return [Pausing(f"{name}: {text}")] * count
     if answer.exit in set(Guard) - {Guard.OK}:
         return [NotRun(f"{name}: {text}")] * count
-    known = guard.split_step_output(answer.text, nonce)
-    return [_one(name, *known[number]) if number in known else None for number in range(count)]
+    outputs = guard.split_step_output(answer.text, nonce)
+    return [_one(name, *outputs[number]) if number in outputs else None for number in range(count)]
 
 
 def _one(name: str, text: str, declined: bool) -> Declined | Failed | None:
@@ -143,7 +148,7 @@ def _one(name: str, text: str, declined: bool) -> Declined | Failed | None:
 
 
 def superseded(node: str, said: str) -> Superseded:
-    """Return the error of a process whose run another one has taken over, as a node told it."""
+    """Return the error for a process whose run was taken over by another process, as reported by *node*."""
     return Superseded(
         f"this process no longer controls the run and has stopped; {node} reported: {said.strip()}",
         hint=f"another process took over the run, or the node lost the lease. List the runs: {PROGRAM} run.list",

@@ -1,4 +1,4 @@
-"""The part of a guarded script that begins queued commands: all that its steps have, by one program on the node."""
+"""The part of a guarded script that submits the queued commands of all its steps, with one program on the node."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from pvefleet.engine import tasks_on_node
 from pvefleet.engine.procedure import Command, Step
 
 _SECONDS = 20
-"""Each of them waits for its turn by itself: only to begin them all may not take longer."""
+"""The timeout for submitting the tasks. It does not include their time in the queue."""
 _LONG = 100
-"""Characters from which on a word is written once."""
+"""An argument of at least this many characters is stored in a variable, so that it is sent only once."""
 _END = "end of program"
 
 
 @dataclass(frozen=True, slots=True)
 class Begun:
-    """What one step begins on a node: its number in the script, the journal's line for afterwards, queued commands."""
+    """The queued commands of one step on one node, with the step's number in the script and its result line."""
 
     number: int
     result: str
@@ -29,17 +29,17 @@ class Begun:
 def at_once(steps: Sequence[Step]) -> int:
     """Return how many of the queued commands of these steps run at the same time, on all nodes together."""
     limits = {(command.node, command.queued.max_parallel) for step in steps for command in step.act if command.queued}
-    # A later entry of the same node takes the place of a lower one.
+    # After sorting, each node's highest limit replaces its lower limits.
     return sum(dict(sorted(limits)).values())
 
 
 def _call(steps: Sequence[Begun]) -> str:
-    """Return the Python text that begins them. Long words that many tasks have are in it once."""
+    """Return the Python code that submits the tasks. A long argument that several tasks share appears only once."""
     names: dict[str, str] = {}
 
     def word(text: str) -> str:
-        said = ascii(text)
-        return said if len(said) < _LONG else names.setdefault(said, f"WORD_{len(names)}")
+        literal = ascii(text)
+        return literal if len(literal) < _LONG else names.setdefault(literal, f"WORD_{len(names)}")
 
     def argv(words: Sequence[str]) -> str:
         return f"[{', '.join(map(word, words))}]"
@@ -47,20 +47,22 @@ def _call(steps: Sequence[Begun]) -> str:
     def task(command: Command) -> str:
         queued = command.queued
         assert queued is not None
-        how = (queued.seconds, queued.max_parallel, queued.unless, queued.keep_record, queued.revocable)
-        return f"Task({queued.name!a}, {argv(command.argv)}, {', '.join(map(ascii, how))}, {argv(queued.on_failure)})"
+        options = (queued.seconds, queued.max_parallel, queued.unless, queued.keep_record, queued.revocable)
+        return (
+            f"Task({queued.name!a}, {argv(command.argv)}, {', '.join(map(ascii, options))}, {argv(queued.on_failure)})"
+        )
 
     calls = []
     for step in steps:
         tasks = "".join(f", {task(command)}" for command in step.commands)
         calls.append(f"Step({step.number}, {step.result!a}{tasks})")
-    return "".join(f"{name} = {said}\n" for said, name in names.items()) + f"main({', '.join(calls)})"
+    return "".join(f"{name} = {literal}\n" for literal, name in names.items()) + f"main({', '.join(calls)})"
 
 
 def begin(steps: Sequence[Begun], *, nonce: str) -> str:
-    """Return the shell text that begins them, and parts by the *nonce* what is said of each.
+    """Return shell code that submits the tasks and separates the output of each step with *nonce*.
 
-    Its positional parameters are the numbers of those steps that have not refused.
+    The positional parameters of the shell must be the numbers of the steps that have not refused.
     """
     return f"""\
 begun=$(timeout -k 5 {_SECONDS} python3 -ISB - "$dir/out" {nonce} "$@" 2>&1 <<'{_END}'

@@ -1,8 +1,8 @@
-"""Runs on a node, by its own python3: begins tasks of which a node has many, and sees each of them to its end.
+"""The task queue of a node. This source is sent to the node's python3; use only the standard library.
 
-There may be hundreds. One process goes on with them when we and our connection have gone: it waits for their turns,
-runs their native commands, and leaves nothing behind where one has ended well. A process for each would cost the node
-more than all the rest of this.
+There may be hundreds of tasks. One background process, which outlives the SSH connection, waits for free slots, runs
+the native commands, and removes the record of each task that succeeds. A process per task would cost the node more than
+all the other work in this module.
 """
 
 from __future__ import annotations
@@ -13,32 +13,32 @@ import select
 import sys
 import time
 
-# Whatever else is loaded costs every node time, each time.
+# Every additional import costs time on every node, on every call.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence
 
 BASE = "/var/lib/pvefleet"
 FOLDER = f"{BASE}/tasks"
-"""One folder per task; the turns, files that whoever has one holds locked; and a bell, rung when one is over."""
+"""Contains a directory per task, a lock file per slot, and a FIFO that is written to whenever a slot is released."""
 RUNNING = ".running"
-"""Held locked there by every process that still has tasks to see to: who waits for their end locks it for itself."""
+"""Every process with unfinished tasks holds a shared lock on this file. Lock it exclusively to wait for them all."""
 FAILED, REFUSED, LATE, MISSING = 1, 75, 124, 127
-"""Exit statuses: something went wrong; nothing was done, and that is certain; stopped at its limit; no such program."""
+"""Exit statuses: general failure, certainly nothing done, timeout, and program not found."""
 _QUESTION_SECONDS = 10
 _QUESTIONS = 30
 _UNTOLD = 1.0
-"""Seconds between two looks at what nobody tells: a turn is free, too, whose process was killed."""
+"""Seconds between two checks for unannounced changes, such as a slot that is free because its process was killed."""
 _IGNORED_BY_PYTHON = (13, 25)
 """SIGPIPE and SIGXFSZ."""
 _TERM, _KILL, _MERCY = 15, 9, 5.0
-"""The signals by which a command is stopped, and the seconds between them."""
+"""The signals that stop a command, and the seconds between them."""
 _LOCK = 9
-"""Whoever acts on the node holds this file locked: we do until all have begun, they must not while they run."""
+"""The descriptor of the node's lock file. It is held until all tasks are submitted, and tasks must not inherit it."""
 
 
 class Task:
-    """One native command. What its options mean is told by ``Queued`` in engine/procedure.py."""
+    """One native command. ``Queued`` in engine/procedure.py describes the options."""
 
     def __init__(
         self,
@@ -57,30 +57,32 @@ class Task:
 
 
 class Step:
-    """What one step begins here: all of its tasks or none. Its *result* is printed once they have begun."""
+    """The tasks of one step, of which all or none are submitted. *result* is printed once they are."""
 
     def __init__(self, number: int, result: str, *tasks: Task) -> None:
         self.number, self.result, self.tasks = number, result, tasks
 
 
 def main(*steps: Step) -> None:
-    """Begin those whose number is on the command line, behind a file and a nonce: there it says what became of each."""
-    told, nonce, *numbers = sys.argv[1:]
+    """Submit the steps' tasks. The command line has the file for the results, a nonce and the step numbers to run."""
+    output_path, nonce, *numbers = sys.argv[1:]
     if os.path.exists(f"/proc/self/fd/{_LOCK}"):
         os.set_inheritable(_LOCK, False)
-    wanted = [step for step in steps if str(step.number) in numbers]
-    # This can hang with /etc/pve. Answered late it would take for old what is new, such as that a node is back: it has
-    # a time limit, and so has all of this; nothing is begun before.
-    before = {text: answer(text) for text in dict.fromkeys(task.unless for step in wanted for task in step.tasks)}
+    selected = [step for step in steps if str(step.number) in numbers]
+    # This can hang with /etc/pve, and a late answer would record a new state, such as a returned node, as the baseline.
+    # So both the command and this program have a timeout, and no task is submitted before the answers are in.
+    before = {text: answer(text) for text in dict.fromkeys(task.unless for step in selected for task in step.tasks)}
     os.makedirs(FOLDER, 0o700, exist_ok=True)
     if not os.path.exists(f"{FOLDER}/.bell"):
         os.mkfifo(f"{FOLDER}/.bell")
-    why = {step: next(filter(None, (_why_not(task, before) for task in step.tasks)), "") for step in wanted}
-    failed = _begin([task for step in wanted if not why[step] for task in step.tasks], before, os.path.dirname(told))
-    with open(told, "a") as out:
-        for step in wanted:
-            if why[step]:
-                out.write(f"{why[step]}\nexit {REFUSED}\n@{nonce} {step.number} yes\n")
+    refusals = {step: next(filter(None, (_why_not(task, before) for task in step.tasks)), "") for step in selected}
+    failed = _begin(
+        [task for step in selected if not refusals[step] for task in step.tasks], before, os.path.dirname(output_path)
+    )
+    with open(output_path, "a") as out:
+        for step in selected:
+            if refusals[step]:
+                out.write(f"{refusals[step]}\nexit {REFUSED}\n@{nonce} {step.number} yes\n")
                 continue
             for task in step.tasks:
                 reason = failed.get(task.name, "the process exited immediately")
@@ -90,7 +92,7 @@ def main(*steps: Step) -> None:
 
 
 def answer(text: str) -> str | None:
-    """Return what a shell text says; None where it fails, or does not end in time."""
+    """Return the output of a shell command, or None if it fails or times out."""
     if not text:
         return ""
     read, write = os.pipe()
@@ -98,8 +100,8 @@ def answer(text: str) -> str | None:
     pid = os.posix_spawnp(argv[0], argv, os.environ, file_actions=[(os.POSIX_SPAWN_DUP2, write, 1)])
     os.close(write)
     with os.fdopen(read) as pipe:
-        said = pipe.read().strip()
-    return None if os.waitpid(pid, 0)[1] else said
+        output = pipe.read().strip()
+    return None if os.waitpid(pid, 0)[1] else output
 
 
 def _why_not(task: Task, before: dict[str, str | None]) -> str:
@@ -115,23 +117,23 @@ def _runs(folder: str) -> bool:
     except (OSError, ValueError):
         pass
     try:
-        was = _read(f"{folder}/stat")
-        return _since(was) == _since(_read(f"/proc/{was.split()[0]}/stat"))
+        recorded = _read(f"{folder}/stat")
+        return _since(recorded) == _since(_read(f"/proc/{recorded.split()[0]}/stat"))
     except (OSError, ValueError, IndexError):
         return False
 
 
 def _since(stat: str) -> str:
-    """Return when a process began, by what the kernel says of it: its number may be another one's by now."""
+    """Return a process's start time from its /proc stat line. The PID alone may have been reused."""
     return stat.rpartition(")")[2].split()[19]
 
 
 def _begin(tasks: Sequence[Task], before: dict[str, str | None], run: str) -> dict[str, str]:
-    """Begin tasks, and return for each of them why it could not be started, or an empty text."""
+    """Submit tasks to a background process. Return for each task why it could not start, or an empty string."""
     lease = _read(f"{BASE}/lease")
 
     def may_act() -> bool:
-        """Is the run neither paused nor over, and has no other process taken it over?"""
+        """Check that the run has not been paused, closed or taken over."""
         try:
             return not os.path.exists(f"{run}/pause") and _read(f"{BASE}/lease") == lease
         except OSError:
@@ -145,15 +147,15 @@ def _begin(tasks: Sequence[Task], before: dict[str, str | None], run: str) -> di
             with open("/proc/self/comm", "w") as name:
                 name.write("pvefleet-tasks")
             process = _read("/proc/self/stat")
-            begun = [task for task in tasks if _noted(task, process, write)]
+            registered = [task for task in tasks if _noted(task, process, write)]
             running = os.open(f"{FOLDER}/{RUNNING}", os.O_RDWR | os.O_CREAT, 0o600)
             fcntl.flock(running, fcntl.LOCK_SH)
-            nothing = os.open(os.devnull, os.O_RDWR)
+            devnull = os.open(os.devnull, os.O_RDWR)
             for number in range(3):
-                os.dup2(nothing, number)
+                os.dup2(devnull, number)
             os.dup2(running, 3, inheritable=False)
             os.closerange(4, 256)
-            _see_to_their_end(begun, before, may_act)
+            _see_to_their_end(registered, before, may_act)
         finally:
             os._exit(0)
     os.close(write)
@@ -162,7 +164,7 @@ def _begin(tasks: Sequence[Task], before: dict[str, str | None], run: str) -> di
 
 
 def _noted(task: Task, process: str, write: int) -> bool:
-    """Note where everybody looks that a task is begun, and is ours; tell so, and where that failed why."""
+    """Record a task as owned by this process. Write its name and any error to *write*, and return whether it worked."""
     why = ""
     try:
         try:
@@ -178,67 +180,67 @@ def _noted(task: Task, process: str, write: int) -> bool:
 
 
 def _see_to_their_end(tasks: Sequence[Task], before: dict[str, str | None], may_act: Callable[[], bool]) -> None:
-    """Run each when its turn has come. Who has waited longest, of this process and others, takes the next one."""
+    """Run each task when a slot is free. Across all processes, the longest-waiting task gets the next slot."""
     runs: list[Run] = []
     with open(f"{FOLDER}/.next", "w") as queue:
         fcntl.flock(queue, fcntl.LOCK_EX)
         bell = os.open(f"{FOLDER}/.bell", os.O_RDWR | os.O_NONBLOCK)
-        for at, task in enumerate(tasks):
-            while (turn := _turn(task.most, at)) is None:
+        for index, task in enumerate(tasks):
+            while (slot := _turn(task.most, index)) is None:
                 _wait(runs, bell, _UNTOLD)
             if task.revocable and not may_act():
-                _give_back(turn)
+                _give_back(slot)
                 _clear_up(task, 0)
                 continue
-            runs.append(Run(task, turn, bell, _why_not_now(task, before[task.unless], runs, bell)))
+            runs.append(Run(task, slot, bell, _why_not_now(task, before[task.unless], runs, bell)))
     while any(not run.over for run in runs):
         _wait(runs, bell)
 
 
 def _turn(most: int, first: int) -> int | None:
-    """Return a file that is locked while the turn lasts, or None where so many are taken; that one is tried *first*."""
+    """Lock a free slot, trying *first* first, and return its descriptor. Return None if all *most* slots are taken."""
     for number in range(most):
-        turn = os.open(f"{FOLDER}/.turn{(first + number) % most}", os.O_WRONLY | os.O_CREAT, 0o600)
+        slot = os.open(f"{FOLDER}/.turn{(first + number) % most}", os.O_WRONLY | os.O_CREAT, 0o600)
         try:
-            fcntl.flock(turn, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            return turn
+            fcntl.flock(slot, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            return slot
         except BlockingIOError:
-            os.close(turn)
+            os.close(slot)
     return None
 
 
 def _give_back(turn: int) -> None:
-    """Let somebody else have a turn.
+    """Release a slot.
 
-    To close the file would not do: a command that is just being started has it open as well, for a moment.
+    Closing the descriptor is not enough, because a command that is just being spawned briefly has it open too.
     """
     fcntl.flock(turn, fcntl.LOCK_UN)
     os.close(turn)
 
 
 def _why_not_now(task: Task, before: str | None, runs: Sequence[Run], bell: int) -> str:
-    """Return why a task is not to be run any more, or an empty text; while that cannot be known it waits."""
+    """Return why a task must no longer run, or an empty string. Retry while its pre-check does not respond."""
     if not task.unless:
         return ""
     for _ in range(_QUESTIONS):
-        now = answer(task.unless)
-        if now is not None:
-            return "" if now == before else now or "the state has changed since the command was queued"
+        current = answer(task.unless)
+        if current is not None:
+            return "" if current == before else current or "the state has changed since the command was queued"
         _wait(runs, bell, _UNTOLD)
     return "the pre-check command did not respond"
 
 
 def _wait(runs: Sequence[Run], bell: int, most: float | None = None) -> None:
-    """Wait until one of the runs can go on, and have it do so.
+    """Wait until a command ends or times out, and advance its run.
 
-    With *most* that is for so many seconds at most, and only until the *bell* rings: some process has given up a turn.
+    With *most*, wait at most that many seconds, and return as soon as *bell* signals that a slot was released.
     """
     running = [run for run in runs if not run.over]
-    ends = [run.end for run in running if run.end]
-    left = [max(0.0, min(ends) - time.monotonic())] if ends else []
-    turns = [] if most is None else [bell]
-    limits = left if most is None else [*left, most]
-    ready = select.select([*turns, *(run.process for run in running)], [], [], min(limits, default=None))[0]
+    deadlines = [run.end for run in running if run.end]
+    remaining = [max(0.0, min(deadlines) - time.monotonic())] if deadlines else []
+    wakeups = [] if most is None else [bell]
+    limits = remaining if most is None else [*remaining, most]
+    ready = select.select([*wakeups, *(run.process for run in running)], [], [], min(limits, default=None))[0]
     if bell in ready:
         os.read(bell, 4096)
     now = time.monotonic()
@@ -248,12 +250,12 @@ def _wait(runs: Sequence[Run], bell: int, most: float | None = None) -> None:
 
 
 class Run:
-    """A task whose turn has come: that is given up, and the *bell* rung, as soon as its native command has ended.
+    """A task that has a slot. As soon as its command ends, the slot is released and this is signaled on *bell*.
 
     Attributes:
-        over: has it come to its end?
-        process: until then, what can be read once its command has ended.
-        end: when that is stopped, in seconds of the monotonic clock; 0 where nothing more can be done.
+        over: whether the task has ended.
+        process: a pidfd that becomes readable when the current command ends.
+        end: the monotonic time at which to send the next signal, or 0 if all signals have been sent.
     """
 
     def __init__(self, task: Task, turn: int, bell: int, why_not: str) -> None:
@@ -263,7 +265,7 @@ class Run:
         self.go_on(None)
 
     def go_on(self, ended: bool | None) -> None:
-        """Go on, at first or because its command has *ended*, or has not in time."""
+        """Advance the task. *ended* is None at the start, True if its command has ended, and False on a timeout."""
         try:
             self._course.send(ended)
         except StopIteration:
@@ -273,9 +275,9 @@ class Run:
         try:
             status = yield from self._act(why_not)
         except OSError:
-            # What it would say has its place in the folder that cannot be written.
+            # The error cannot be logged, because the log is in the directory that is not writable.
             status = FAILED
-        # The next one begins before this one has cleared up.
+        # Let the next task start before this one cleans up.
         _give_back(self._turn)
         self._ring()
         _clear_up(self._task, status)
@@ -293,32 +295,32 @@ class Run:
         return status
 
     def _run(self, argv: Sequence[str], log: int, **variables: str) -> Generator[None, bool | None, int]:
-        """Run a native command and return its exit status, as a shell would tell it."""
-        # A guest would get the time zone of our login, by which Windows sets its clock.
+        """Run a native command and return its exit status, as a shell would report it."""
+        # A guest would inherit the time zone of the SSH login, and Windows sets its clock by that.
         environment = {name: value for name, value in os.environ.items() if name != "TZ"}
         # Proxmox VE decodes arguments by the locale, and would corrupt a snapshot's description under plain C.
         environment.update(variables, HOME="/root", LC_ALL="C.UTF-8")
-        said = [(os.POSIX_SPAWN_DUP2, log, number) for number in (1, 2)]
+        redirects = [(os.POSIX_SPAWN_DUP2, log, number) for number in (1, 2)]
         try:
             pid = os.posix_spawnp(
-                argv[0], tuple(argv), environment, file_actions=said, setpgroup=0, setsigdef=_IGNORED_BY_PYTHON
+                argv[0], tuple(argv), environment, file_actions=redirects, setpgroup=0, setsigdef=_IGNORED_BY_PYTHON
             )
         except OSError as error:
             os.write(log, f"{argv[0]}: {error.strerror}\n".encode())
             return MISSING
-        self.process, late = os.pidfd_open(pid), False
+        self.process, timed_out = os.pidfd_open(pid), False
         for signal, seconds in ((_TERM, self._task.seconds), (_KILL, _MERCY), (0, 0.0)):
             self.end = time.monotonic() + seconds if seconds else 0.0
             if (yield):
                 break
             os.killpg(pid, signal)
-            late = True
+            timed_out = True
         os.close(self.process)
         status = os.waitpid(pid, 0)[1]
-        return LATE if late else os.WEXITSTATUS(status) if os.WIFEXITED(status) else 128 + os.WTERMSIG(status)
+        return LATE if timed_out else os.WEXITSTATUS(status) if os.WIFEXITED(status) else 128 + os.WTERMSIG(status)
 
     def _ring(self) -> None:
-        """Tell whoever waits for a turn. Where nobody has heard it for so long that it is full, nobody does."""
+        """Wake the processes that wait for a slot. If the FIFO is full, no process is waiting."""
         try:
             os.write(self._bell, b".")
         except BlockingIOError:
@@ -326,7 +328,7 @@ class Run:
 
 
 def _clear_up(task: Task, status: int) -> None:
-    """Leave how it has ended. Where that cannot be written, it is without an end once this process is over."""
+    """Record a task's result. If that fails, the task appears as interrupted once this process has exited."""
     try:
         if status or task.stays:
             _write(f"{task.folder}/exit", f"{status}\n")

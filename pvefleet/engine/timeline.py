@@ -1,4 +1,4 @@
-"""When each step of a run waited, acted and ended, by its journal."""
+"""Derive from a run's journal when each step waited, acted and ended."""
 
 from __future__ import annotations
 
@@ -11,21 +11,21 @@ from pvefleet.engine.journal import Entry
 
 
 def moment(stamp: str) -> int:
-    """Return a journal's time in seconds since the epoch."""
+    """Convert a journal timestamp to Unix time."""
     return int(datetime.fromisoformat(stamp).timestamp())
 
 
 def spans(entries: Sequence[Entry], titles: Mapping[str, str], began: int) -> Iterator[Span]:
-    """Yield each attempt at each step. Its turn had come with the last entry before its first one."""
-    under_way: dict[str, tuple[int, int]] = {}
-    before = 0
-    for entry in (one for one in entries if one.phase != Phase.RESULT):
+    """Yield a span for each attempt at each step. A span starts at the entry before the attempt's first entry."""
+    running: dict[str, tuple[int, int]] = {}
+    previous = 0
+    for entry in (entry for entry in entries if entry.phase != Phase.RESULT):
         at = max(0, moment(entry.at) - began)
         if entry.step and entry.phase == Phase.INTENT:
-            under_way.setdefault(entry.step, (min(before, at), at))
+            running.setdefault(entry.step, (min(previous, at), at))
         elif entry.step:
-            begun, acted = under_way.pop(entry.step, (min(before, at), None))
+            begun, acted = running.pop(entry.step, (min(previous, at), None))
             yield Span(entry.step, titles.get(entry.step, entry.step), begun, acted, at, entry.phase, entry.reason)
-        before = at
-    for step, (begun, acted) in under_way.items():
-        yield Span(step, titles.get(step, step), begun, acted, max(before, acted), Phase.INTENT.value, "")
+        previous = at
+    for step, (begun, acted) in running.items():
+        yield Span(step, titles.get(step, step), begun, acted, max(previous, acted), Phase.INTENT.value, "")
