@@ -1,4 +1,4 @@
-"""Detached native commands as procedures see them: does one still run, and has it failed?"""
+"""Checks on detached tasks, for use in steps: whether a task is still running, and whether it has failed."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from pvefleet.facts.detached import DetachedTask
 
 
 def task_on(facts: ClusterFacts, *, node: str, task: str) -> DetachedTask | None:
-    """Return a task of a node; None where it was never started there, or the node was not read."""
-    return next((one for one in _tasks(facts, node) or () if one.name == task), None)
+    """Return a task on *node*, or None if it was never started there or the node could not be read."""
+    return next((candidate for candidate in _tasks(facts, node) or () if candidate.name == task), None)
 
 
 def _tasks(facts: ClusterFacts, node: str) -> tuple[DetachedTask, ...] | None:
-    seen = next((one.detached for one in facts.nodes if one.name == node), None)
-    return seen.value if seen else None
+    observation = next((node_facts.detached for node_facts in facts.nodes if node_facts.name == node), None)
+    return observation.value if observation else None
 
 
 def idle(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
-    """Is it known that the task does not run?"""
+    """Check that the task is known not to be running."""
     if _tasks(facts, node) is None:
         return unmet(f"the background tasks on {node} could not be read")
     found = task_on(facts, node=node, task=task)
@@ -26,7 +26,7 @@ def idle(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
 
 
 def not_failed(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
-    """Has the task ended well? While it runs, what it says; where it has failed, waiting is no use."""
+    """Check that the task has succeeded. A running task's output is the reason; a failure is final."""
     found = task_on(facts, node=node, task=task)
     if found is None:
         return unmet(f"the state of background task {task} on {node} is unknown")
@@ -36,7 +36,7 @@ def not_failed(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
 
 
 def none_left(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
-    """Is nothing left of one of many tasks? One that has ended well leaves nothing, one that failed says why."""
+    """Check that a queued task has left no record, which means success. A failed task's record gives the reason."""
     if _tasks(facts, node) is None:
         return unmet(f"the background tasks on {node} could not be read")
     found = task_on(facts, node=node, task=task)

@@ -1,4 +1,4 @@
-"""Plans and runs as an operator sees them: what would be done, what is happening, what became of it."""
+"""The reports and progress events of plans and runs."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ class PlannedStep:
     """One step of a plan.
 
     Attributes:
-        id: its stable name.
-        title: what it does.
-        commands: ``NODE: command line``, in order.
-        within: seconds it may take to prove itself.
-        lane: number of the lane it belongs to, from 0.
+        id: the step's stable id.
+        title: the step's description.
+        commands: the commands in order, each as ``NODE: command line``.
+        within: the timeout for verifying the step, in seconds.
+        lane: the number of the step's lane, starting at 0.
     """
 
     id: str
@@ -32,12 +32,12 @@ class PlannedStep:
 
 @dataclass(frozen=True, slots=True)
 class TakenRisk:
-    """A finding that an operator accepted by name.
+    """A finding that the operator has accepted with ``--accept``.
 
     Attributes:
-        code: of the finding.
-        subject: of the finding.
-        reason: the operator's own words.
+        code: the finding's code.
+        subject: the finding's subject.
+        reason: the reason that the operator gave.
     """
 
     code: str
@@ -47,24 +47,25 @@ class TakenRisk:
 
 @dataclass(frozen=True, slots=True)
 class GuestMove:
-    """What becomes of one guest.
+    """The planned or actual outcome for one guest.
 
     Attributes:
-        guest: its number.
-        name: its name; empty without one.
-        source: the node that it is on.
-        target: the node that takes it; empty where it stays.
-        copy_age: how many seconds ago the state was that its disks go on from; None where they are shared, where it
-            stays, and once it has moved.
-        lost: seconds of writes that are lost at least, or at most where an operator says when its node went off; None
-            where it stays, and where nobody can say.
-        starts: is it started there?
-        why: why it stays, or what else is to be known.
-        rejected: the other nodes, ``NODE: why not`` each.
-        lost_at_most: seconds of writes that are lost where its node was only cut off at first and has run on until the
-            plan was made; None where that is no question, and once it has moved.
-        or_more: may it have lost more than that, as nobody has said when its node went off? Once it has moved.
-        how: how it leaves a node that is emptied, such as ``live`` or ``short stop``; else empty.
+        guest: the VMID.
+        name: the guest's name; empty if it has none.
+        source: the node that the guest is on.
+        target: the node that receives the guest; empty if the guest stays.
+        copy_age: the age in seconds of the replica that the guest starts from. None for shared disks, for a guest that
+            stays, and after the move.
+        lost: the data loss in seconds: a lower bound, or an upper bound if the operator has stated when the node went
+            down. None if the guest stays or the loss is unknown.
+        starts: whether the guest is started on the target.
+        why: the reason why the guest stays, or another remark.
+        rejected: the nodes that were not chosen, each as ``NODE: reason``.
+        lost_at_most: the data loss in seconds if the node was only isolated at first and kept running until the plan
+            was made. None if that does not apply, and after the move.
+        or_more: whether the loss may exceed ``lost``, because the time of the failure was not stated. Set after the
+            move.
+        how: how the guest leaves a node that is drained, such as ``live`` or ``short stop``; otherwise empty.
     """
 
     guest: int
@@ -86,18 +87,18 @@ class PlanReport:
     """What a change would do.
 
     Attributes:
-        cluster: the cluster's name: line 1 of every plan.
-        procedure: what an operator types.
-        steps: in order; empty where there is nothing to do or the plan could not be made.
-        findings: everything that was found before, accepted or not.
-        accepted: the risks that were taken.
-        refusals: the findings that stand in the way, by ``CODE:SUBJECT``.
-        confirmation: text that has to be typed, or empty.
-        diff: what would change in a file, line by line as ``diff -u`` has it; empty where no file is changed.
-        guests: what would become of each guest; empty where the plan is not about guests.
-        summary: what it does, a clause that begins with a verb.
-        idle: why nothing has to be done, a clause; empty where there is something, or nobody can say more.
-        next_command: what comes next, as it is typed; empty where there is nothing, or the plan is asked about.
+        cluster: the cluster's name, which is in the first line of every plan.
+        procedure: the command's name.
+        steps: the steps in order; empty if there is nothing to do or no plan could be made.
+        findings: all findings of the pre-checks, including accepted findings.
+        accepted: the risks that the operator has accepted.
+        refusals: what blocks the change; a finding is given as ``CODE:SUBJECT``.
+        confirmation: the text that the operator must type, or empty.
+        diff: the changes to a file, as the lines of a unified diff; empty if no file is changed.
+        guests: the planned outcome for each guest; empty if the plan does not concern guests.
+        summary: the change, as a clause that begins with a verb.
+        idle: why there is nothing to do; empty if there are steps or no specific reason is known.
+        next_command: the suggested next command; empty if there is none, or if the prompt follows.
         impact: the affected guests and their downtime or worst-case data loss, in a few lines.
     """
 
@@ -117,47 +118,47 @@ class PlanReport:
 
     @property
     def refusing(self) -> tuple[Finding, ...]:
-        """The findings that stand in the way."""
-        return tuple(one for one in self.findings if f"{one.code}:{one.subject}" in self.refusals)
+        """The findings that block the change."""
+        return tuple(finding for finding in self.findings if f"{finding.code}:{finding.subject}" in self.refusals)
 
     @property
     def reasons(self) -> tuple[str, ...]:
-        """What stands in the way, in words: the findings with their keys, and behind them what has no finding."""
-        known = {f"{one.code}:{one.subject}" for one in self.refusing}
+        """The refusals as text: first the blocking findings with their keys, then those without a finding."""
+        known = {f"{finding.code}:{finding.subject}" for finding in self.refusing}
         titles = {step.id: step.title for step in self.steps}
-        parts = [one.partition(": ") for one in self.refusals if one not in known]
+        parts = [refusal.partition(": ") for refusal in self.refusals if refusal not in known]
         return (
-            *(f"{one.message} ({one.code}:{one.subject})" for one in self.refusing),
+            *(f"{finding.message} ({finding.code}:{finding.subject})" for finding in self.refusing),
             *(f"{titles.get(start, start)}{colon}{rest}" for start, colon, rest in parts),
         )
 
     @property
     def exit_code(self) -> ExitCode:
-        """0 it would run, 3 it would be refused."""
+        """0 if the plan can run, 3 if it is refused."""
         return ExitCode.REFUSED if self.refusals else ExitCode.OK
 
 
 class RunState(StrEnum):
-    """What a run is, by its journal."""
+    """The state of a run, according to its journal."""
 
     RUNNING = "running"
-    """Not over; whether its process still lives, the journal cannot tell."""
+    """The run has not ended. The journal cannot show whether its process is still alive."""
     DONE = "done"
     PARTLY = "partly"
-    """Over, and some of it has failed; nothing of that stands in anybody's way."""
+    """The run is closed. Some steps failed, but they left nothing that blocks another run."""
     REFUSED = "refused"
-    """A gate did not hold before anything was changed."""
+    """A gate failed before anything was changed."""
     STOPPED = "stopped"
-    """Stopped midway; it can be resumed."""
+    """The run stopped midway and can be resumed."""
     STUCK = "stuck"
-    """A step acted, and the cluster did not come well again: it needs hands."""
+    """A step acted, but the cluster did not become healthy again. Manual intervention is required."""
     PAUSED = "paused"
     UNDONE = "undone"
     CLEANED = "cleaned"
 
     @property
     def words(self) -> str:
-        """What an operator is told of it."""
+        """The label that is shown to the operator."""
         return _WORDS.get(self, self.value)
 
 
@@ -169,7 +170,7 @@ _WORDS = {
     RunState.CLEANED: "aborted",
 }
 CLOSED = frozenset({RunState.DONE, RunState.PARTLY, RunState.REFUSED, RunState.UNDONE, RunState.CLEANED})
-"""The states after which a run is over."""
+"""The states in which a run is closed."""
 _EXITS = {
     RunState.DONE: ExitCode.OK,
     RunState.PARTLY: ExitCode.STOPPED_MIDWAY,
@@ -186,19 +187,19 @@ _EXITS = {
 SKIPPED = "skipped"
 """The phase of a runbook's step that was not needed."""
 PASSED = frozenset({"done", "already", SKIPPED})
-"""The phases of a step that the run has left behind."""
+"""The phases of a step that the run has moved past."""
 
 
 @dataclass(frozen=True, slots=True)
 class RunStep:
-    """What became of one step.
+    """The outcome of one step.
 
     Attributes:
-        id: its stable name.
-        title: what it does.
-        phase: the journal's last word on it; ``waiting`` where there is none.
-        why: what was seen.
-        at: when, UTC ISO 8601 text; empty where nothing happened.
+        id: the step's stable id.
+        title: the step's description.
+        phase: the step's last phase in the journal, or ``waiting`` if it has no entry.
+        why: what was observed.
+        at: the time of that entry, in UTC ISO 8601; empty if there is none.
         awaits: the ``--confirm`` text that a paused runbook step waits for.
         check_only: the step has no commands; it verifies or waits.
     """
@@ -213,32 +214,31 @@ class RunStep:
 
 
 def says(line: str, command: str) -> bool:
-    """Does a line that says what can be done end in this command?"""
+    """Check whether a line of advice ends with *command*."""
     return f": {line}".endswith(f": {command}")
 
 
 @dataclass(frozen=True, slots=True)
 class RunReport:
-    """A run and what became of it.
+    """A run and its outcome.
 
     Attributes:
-        id: its name.
+        id: the run's id.
         cluster: the cluster's name.
-        procedure: what an operator typed.
-        state: what it is now.
-        owner: who started it.
-        started: when, UTC ISO 8601 text.
-        steps: in order.
-        accepted: the risks that were taken.
-        left: what it has set and not put back yet, one line each.
-        next: what can or has to be done from now on: command lines, or sentences that mostly end in one.
-        notes: what else has to be said: nodes that keep no copy, outcomes nobody could see.
-        guests: where it has brought guests, once it is through; empty where it is not about guests.
-        findings: what its plan had found before it began; the journal does not keep them, so they are missing where a
-            run is only shown or taken up again.
-        summary: what it does, a clause that begins with a verb.
-        next_command: what comes next, as it is typed; empty where there is nothing.
-        seconds: for how long processes have worked on it, without the time between attempts; None if unknown.
+        procedure: the command's name.
+        state: the run's current state.
+        owner: who started the run.
+        started: the start time, in UTC ISO 8601.
+        steps: the steps in order.
+        accepted: the risks that the operator has accepted.
+        left: the temporary settings that have not been reverted yet, one line each.
+        next: what the operator can or must do next: command lines, or sentences that usually end with one.
+        notes: further remarks, such as nodes without a copy of the journal, or outcomes that could not be observed.
+        guests: the new location of each guest after a successful run; empty if the run does not concern guests.
+        findings: the findings of the plan. They are not journaled, so they are missing if a run is shown or resumed.
+        summary: the change, as a clause that begins with a verb.
+        next_command: the suggested next command; empty if there is none.
+        seconds: the run's duration, excluding the time between attempts; None if unknown.
     """
 
     id: str
@@ -260,7 +260,7 @@ class RunReport:
 
     @property
     def exit_code(self) -> ExitCode:
-        """0 done, 3 refused with nothing changed, 20 stopped midway or done in part, 21 the same and needs hands."""
+        """0 done, 3 refused with nothing changed, 20 stopped midway or partly done, 21 manual intervention required."""
         if self.state is RunState.PARTLY and any(step.phase == "stuck" for step in self.steps):
             return ExitCode.NEEDS_HANDS
         return _EXITS[self.state]
@@ -268,11 +268,11 @@ class RunReport:
 
 @dataclass(frozen=True, slots=True)
 class ShownRun(RunReport):
-    """A run that is only looked at: whatever became of it, showing it has worked."""
+    """A run as reported by ``run.show``, which succeeds whatever the run's outcome was."""
 
     @property
     def exit_code(self) -> ExitCode:
-        """0."""
+        """Always 0."""
         return ExitCode.OK
 
 
@@ -281,14 +281,14 @@ class RunRow:
     """One run in a list.
 
     Attributes:
-        id: its name.
-        procedure: what an operator typed.
-        state: what it is now.
-        owner: who started it.
-        started: when, UTC ISO 8601 text.
-        steps: how many steps have an end, and how many there are; the latter None where this version cannot tell.
-        left: how many things it has set and not put back yet.
-        summary: what it does, a clause that begins with a verb; its procedure where this version cannot tell.
+        id: the run's id.
+        procedure: the command's name.
+        state: the run's current state.
+        owner: who started the run.
+        started: the start time, in UTC ISO 8601.
+        steps: the number of finished steps, and the total, which is None if this version cannot rebuild the steps.
+        left: the number of temporary settings that have not been reverted yet.
+        summary: the change, as a clause that begins with a verb; the command's name if this version cannot rebuild it.
     """
 
     id: str
@@ -303,16 +303,16 @@ class RunRow:
 
 @dataclass(frozen=True, slots=True)
 class RunListReport:
-    """The runs that nodes and this workstation know, newest first.
+    """The runs recorded on the nodes and on this workstation, newest first.
 
-    With ``--json`` the runs alone are the document, as a list; the rest is told on standard error.
+    With ``--json`` the document is only the list of runs; everything else is printed on standard error.
 
     Attributes:
         cluster: the cluster's name.
         runs: the runs.
-        unread: nodes that were not asked, with the reason.
-        notes: what else has to be said: leases without a journal, copies that are damaged.
-        all_unread: was no node asked? Then only this machine's copies are shown.
+        unread: nodes that could not be read, with the reason.
+        notes: further remarks, such as leases without a journal, or damaged copies.
+        all_unread: whether no node could be read, so that only this workstation's copies are listed.
     """
 
     listed: ClassVar[str] = "runs"
@@ -326,28 +326,28 @@ class RunListReport:
     @property
     def names(self) -> Iterator[str]:
         """What ``-o name`` prints."""
-        return (one.id for one in self.runs)
+        return (run.id for run in self.runs)
 
     @property
     def asides(self) -> tuple[str, ...]:
-        """What is to be said beside the list."""
+        """The notes to print besides the list."""
         return (*self.unread, *self.notes)
 
     @property
     def exit_code(self) -> ExitCode:
-        """0; 11 where no node was read."""
+        """0, or 11 if no node could be read."""
         return ExitCode.NO_NODE_READ if self.all_unread else ExitCode.OK
 
 
 @dataclass(frozen=True, slots=True)
 class RunNoteReport:
-    """What a small request about a run has reached: a pause, a lease given up.
+    """The result of a simple request about a run, such as pausing it or releasing its lease.
 
     Attributes:
-        run: the run's name; empty where there is none.
-        what: what was asked for, or what was found, one clause.
-        reached: the nodes that have it.
-        missed: the nodes that could not be told.
+        run: the run's id; empty if there is no run.
+        what: one clause on what was requested or found.
+        reached: the nodes that received the request.
+        missed: the nodes that could not be reached.
     """
 
     run: str
@@ -357,7 +357,7 @@ class RunNoteReport:
 
     @property
     def exit_code(self) -> ExitCode:
-        """0; 11 where no node was reached, 20 where some were not."""
+        """0, or 11 if no node was reached, or 20 if only some were."""
         if not self.missed:
             return ExitCode.OK
         return ExitCode.STOPPED_MIDWAY if self.reached else ExitCode.NO_NODE_READ
@@ -365,18 +365,18 @@ class RunNoteReport:
 
 @dataclass(frozen=True, slots=True)
 class RunEvent:
-    """One line of a running change. ``--json`` prints it as it comes.
+    """One progress event of a run. ``--json`` prints each as a line, as soon as it occurs.
 
     Attributes:
-        event: ``begun``, ``step``, ``waiting``, ``ended``.
-        at: UTC ISO 8601 text.
+        event: ``begun``, ``step``, ``waiting`` or ``ended``.
+        at: the time, in UTC ISO 8601.
         step: the step's id.
-        phase: a phase of the journal.
-        why: what is waited for, or what was seen.
-        left: seconds until the step gives up: a limit, and no estimate.
-        number, count: which step this is, from 1, and how many there are.
-        summary: what the run does, where it has begun.
-        over: how many of the steps had ended before, where a run has begun again.
+        phase: the step's phase, as in the journal.
+        why: what the step is waiting for, or what was observed.
+        left: seconds until the step times out. This is not an estimate of the remaining time.
+        number, count: the step's number, starting at 1, and the total number of steps.
+        summary: the change that the run makes; set in a ``begun`` event.
+        over: the number of steps that earlier attempts completed; set when a run is resumed.
         check_only: the step has no commands; it verifies or waits.
     """
 

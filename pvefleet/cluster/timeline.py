@@ -1,4 +1,4 @@
-"""The report of ``run.report``: a run along the time, and quorum beside it."""
+"""The report of ``run.report``: the timeline of a run's steps and of each node's quorum."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from pvefleet.core.errors import ExitCode
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """One attempt at a step. Times are seconds since the run's beginning, by the clock of who journalled them.
+    """One attempt at a step. Times are seconds since the start of the run, by the clock of the journal's writer.
 
     Attributes:
-        step: its id.
-        title: what it does.
-        begun: from when on it was its turn: until it acts, its gate is looked at.
-        acted: when its gate held; None where it has not acted.
-        ended: the journal's last word on it.
-        phase: that word.
-        why: what was seen.
+        step: the step's id.
+        title: the step's description.
+        begun: when the step's turn came. From then until it acted, its gate was checked.
+        acted: when the gate passed; None if the step did not act.
+        ended: the time of the step's last journal entry.
+        phase: the phase in that entry.
+        why: what was observed.
     """
 
     step: str
@@ -33,12 +33,12 @@ class Span:
 
 @dataclass(frozen=True, slots=True)
 class QuorumSpell:
-    """What a node's corosync said of itself, until it said something else.
+    """A period during which a node's corosync logged no change of state.
 
     Attributes:
-        since: seconds since the run's beginning, by the node's clock; 0 for what was so before.
-        quorate: None while corosync did not run, or is not known to have.
-        members: how many it counted, itself among them; None after the last word of one that has gone without an end.
+        since: seconds since the start of the run, by the node's clock; 0 for the state before the run.
+        quorate: whether the node was quorate; None if corosync was not running, or is not known to have been.
+        members: the number of members, including the node; None after the last entry of a log that ends abruptly.
     """
 
     since: int
@@ -48,7 +48,7 @@ class QuorumSpell:
 
 @dataclass(frozen=True, slots=True)
 class NodeQuorum:
-    """A node's spells, the first one first; none where its journal was not read, or says nothing."""
+    """A node's quorum periods in order. Empty if its system journal could not be read or has no such entries."""
 
     node: str
     spells: tuple[QuorumSpell, ...]
@@ -56,14 +56,14 @@ class NodeQuorum:
 
 @dataclass(frozen=True, slots=True)
 class TimelineReport:
-    """A run along the time.
+    """The timeline of a run.
 
     Attributes:
         cluster: the cluster's name.
-        run: what has become of it.
-        seconds: from its first entry to its last.
-        spans: its steps, as they have ended.
-        quorum: by the nodes' own journals. A node that has lost its power could not write that down.
+        run: the run and its outcome.
+        seconds: the time from the first to the last journal entry.
+        spans: the attempts at steps, in the order in which they ended.
+        quorum: the quorum history from each node's system journal. A node that lost power could not log that.
         exit_code: 0.
     """
 

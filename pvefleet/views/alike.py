@@ -1,4 +1,4 @@
-"""Findings that say the same of several nodes, guests or jobs, told as one that names them all."""
+"""Merge similar findings about several nodes, guests or jobs into one finding that names them all."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ from pvefleet.core.finding import Finding, Severity
 from pvefleet.findings.catalogue import kind_of
 
 MOST_LINES = 8
-"""Lines of evidence that are shown of what is told as one."""
+"""The maximum number of evidence lines shown for a merged finding."""
 _MANY = {Severity.CRITICAL: 10, Severity.WARNING: 5, Severity.INFO: 5}
-"""So many different findings of a kind are told as one, too. What is critical is worth its own words for longer."""
+"""From this number on, even dissimilar findings with the same code are merged. Critical findings are merged later."""
 _NAMED = 6
-"""Names in a sentence."""
+"""The maximum number of names in a sentence."""
 _MOST_NODES = 32
-"""Names in a command: as many as a cluster has nodes."""
+"""The maximum number of names in a command, which is the size of the largest cluster."""
 _NAME = "\0"
-"""Stands for a finding's own name in texts that are compared."""
+"""The placeholder for a finding's subject in texts that are compared."""
 _NUMBER = re.compile(r"\d+(?:\.\d+)?")
 
 
 @dataclass(frozen=True, slots=True)
 class Told:
-    """What is told as one: its words, whom it is about, and how many findings it stands for."""
+    """A group of findings: the merged finding, the names of its subjects, and the number of findings in the group."""
 
     finding: Finding
     names: str
@@ -46,8 +46,8 @@ def told(findings: Sequence[Finding], say: Callable[[str], str] = _, *, named: i
     Messages are compared for equality, but never taken apart: a group is headed by its subjects and its kind's name.
 
     Args:
-        say: turns an English text into one of the operator's language.
-        named: how many names a sentence has at most.
+        say: translates English text into the operator's language.
+        named: the maximum number of names in a sentence.
     """
     keys = [_key(finding) for finding in findings]
     different = Counter(code for code, _ in set(keys))
@@ -90,7 +90,7 @@ def _merged(group: Sequence[Finding], say: Callable[[str], str], max_names: int)
 
 
 def _name(one: Finding) -> str:
-    """Return the name by which the message speaks of its subject: of ``pve02/link1`` that may be ``pve02`` alone."""
+    """Return the name that the message uses for its subject. For ``pve02/link1`` that may be just ``pve02``."""
     names = (one.subject, one.subject.partition("/")[0])
     return next((name for name in names if name and _token(name).search(one.message)), one.subject)
 
@@ -123,12 +123,12 @@ def _with_all_names(text: str, names: str) -> str | None:
 
 def _evidence(group: Sequence[Finding], names: Sequence[str]) -> list[str]:
     """Return the evidence of a group: common lines once, and other lines with the name that they belong to."""
-    often = Counter(line for finding in group for line in {_masked(line, finding) for line in finding.evidence})
+    occurrences = Counter(line for finding in group for line in {_masked(line, finding) for line in finding.evidence})
     lines = []
     for finding in group:
         for line in finding.evidence:
             masked = _masked(line, finding)
-            if often[masked] == len(group):
+            if occurrences[masked] == len(group):
                 lines.append(_with_all_names(masked, _listed(names)) or line)
             else:
                 lines.append(line if masked != line or len(names) == 1 else f"{finding.subject}: {line}")

@@ -1,4 +1,4 @@
-"""Terminals: width, colour, and the few signs that carry meaning."""
+"""The terminal console: width, colors, and helpers that print tables, hints, commands and errors."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _THEME = Theme(
     inherit=False,
 )
 _PIPED_WIDTH = 200
-"""Columns where the output is no terminal: nothing is cut for a reader that is a program."""
+"""The width if the output is not a terminal, so that nothing is truncated for a program that reads it."""
 
 
 _ALL_COLUMNS = 1_000_000
@@ -46,9 +46,9 @@ _PROSE = re.compile(rf"[.,:] |; (?!(?:{_NATIVE}) )| \(|\.$")
 
 
 class Screen(Console):
-    """A console that knows if tables are to show all of their columns, and which of them found no room.
+    """A console that knows whether tables must show all columns, and records which columns were hidden.
 
-    Texts are wrapped at its width in any case.
+    Text is always wrapped at the console's width.
     """
 
     def __init__(self, *, wide: bool, **options: Any) -> None:
@@ -58,30 +58,30 @@ class Screen(Console):
 
 
 def console(out: TextIO, width: int | None = None, *, wide: bool = False) -> Screen:
-    """Return a console on *out*: coloured on a terminal only, no markup in data.
+    """Return a console on *out* that uses color only on a terminal and never interprets markup.
 
-    It has *width* columns, else as many as the terminal (``COLUMNS`` wins); tables are *wide* if they are to show all.
+    Its width is *width*, else ``COLUMNS``, else the terminal's width. With *wide*, tables show all columns.
     """
     options = {"highlight": False, "markup": False, "emoji": False, "soft_wrap": False}
-    made = Screen(wide=wide, width=width, file=out, theme=_THEME, **options)
-    if width is None and not made.is_terminal and "COLUMNS" not in made._environ:
-        made.width = _PIPED_WIDTH
-    return made
+    screen = Screen(wide=wide, width=width, file=out, theme=_THEME, **options)
+    if width is None and not screen.is_terminal and "COLUMNS" not in screen._environ:
+        screen.width = _PIPED_WIDTH
+    return screen
 
 
 def shows_all(console: Console) -> bool:
-    """Are tables to show all of their columns, however wide the terminal is?"""
+    """Check whether tables must show all columns, regardless of the terminal's width."""
     return isinstance(console, Screen) and console.wide
 
 
 def room(console: Console) -> int:
-    """Return how many columns of the screen a table may take."""
+    """Return the maximum width of a table, in characters."""
     return _ALL_COLUMNS if shows_all(console) else console.width
 
 
 @dataclass(frozen=True, slots=True)
 class _Roomy:
-    """A table with all the room that there is for tables."""
+    """Renders a table at the maximum table width."""
 
     table: Table
 
@@ -90,19 +90,19 @@ class _Roomy:
 
 
 def print_table(table: Table, console: Console) -> None:
-    """Print a table that has signs in several colours in its cells; :mod:`.rows` has the one for all others."""
+    """Print a table whose cells contain several colors. Use :mod:`.rows` for all other tables."""
     console.print(_Roomy(table), soft_wrap=shows_all(console))
 
 
 def leave_out(console: Console, headings: Iterable[str]) -> None:
-    """Note that these columns of a table found no room."""
+    """Record that the columns with these *headings* were hidden for lack of space."""
     if isinstance(console, Screen):
-        # A column without a heading has nothing in it here.
+        # A column without a heading is empty in this table.
         console.left_out |= dict.fromkeys(filter(None, headings))
 
 
 def print_left_out(console: Console) -> bool:
-    """Name the columns that found no room since this was last said, and return whether there are any."""
+    """Print the names of the columns hidden since the last call, and return whether there were any."""
     if not isinstance(console, Screen) or not console.left_out:
         return False
     names = ", ".join(console.left_out)
@@ -112,28 +112,28 @@ def print_left_out(console: Console) -> bool:
 
 
 def print_led(lead: str, style: str, text: Text, console: Console) -> None:
-    """Print a text behind its lead; where it takes several lines, they all begin below its first word."""
-    room = max(1, console.width - len(lead))
-    if text.cell_len <= room and text.plain.isprintable() and not text.plain.endswith(" "):
-        # Almost every line: it needs no wrapping, which takes longer than all the rest.
+    """Print *text* after the label *lead*, with continuation lines indented to the start of the text."""
+    width = max(1, console.width - len(lead))
+    if text.cell_len <= width and text.plain.isprintable() and not text.plain.endswith(" "):
+        # Fast path: almost no line needs wrapping, which is the slowest part of printing.
         console.print(Text.assemble((lead, style), text), no_wrap=True)
         return
-    for number, line in enumerate(text.wrap(console, room) or [Text()]):
+    for number, line in enumerate(text.wrap(console, width) or [Text()]):
         line.rstrip()
         console.print(Text.assemble((" " * len(lead) if number else lead, style), line))
 
 
 def indented(text: Text, columns: int) -> Padding:
-    """Return a text that stands so many columns to the right, also where it takes several lines."""
+    """Return *text* with every line indented by *columns*."""
     return Padding(text, (0, 0, 0, columns))
 
 
 def table(*headings: str) -> Table:
-    """Return an empty table without lines; only a column without a heading may wrap."""
-    made = Table(box=None, pad_edge=False, header_style="title", padding=(0, 2, 0, 0))
+    """Return an empty table without borders. Only a column without a heading may wrap."""
+    result = Table(box=None, pad_edge=False, header_style="title", padding=(0, 2, 0, 0))
     for heading in headings:
-        made.add_column(heading, no_wrap=heading != "")
-    return made
+        result.add_column(heading, no_wrap=heading != "")
+    return result
 
 
 def print_command(command: str, console: Console, *, lead: str = "  ", style: str = "hint") -> None:
@@ -165,7 +165,7 @@ def split_command(text: str) -> tuple[str, str]:
 
 
 def print_error(message: str, hint: str = "") -> None:
-    """Print what is wrong and what to do next, in red on a terminal."""
+    """Print an error message and a hint to standard error. The label is red on a terminal."""
     target = console(sys.stderr)
     text = one_line(with_local_times(message))
     if target.is_terminal and not split_command(text)[1]:

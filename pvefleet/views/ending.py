@@ -1,9 +1,9 @@
-"""How a process ends whose threads still wait for a node: with the exit code it has earned.
+"""Exit with the right exit code even if threads are still waiting for a node.
 
-A thread in the middle of a TLS handshake crashes the process while the C library cleans up, in place of exit code 0. So
-nothing is cleaned up: all that counts is written by then.
+A thread in the middle of a TLS handshake crashes the process while the C library cleans up, which would replace exit
+code 0. So the process exits without cleanup; everything important has been written by then.
 
-And Invoke ends with 1 whatever is interrupted. Once a task runs it sees to that itself; before, it is seen to here.
+Invoke exits with 1 on any interrupt. A running task sets its own exit code; this module does so before a task starts.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from types import FrameType
 from pvefleet.core.errors import ExitCode
 
 _UNWRITTEN = 120
-"""Python's own exit code where the last of standard output could not be written."""
+"""Python's own exit code for a failed final flush of standard output."""
 
 _USUAL = signal.default_int_handler
 
@@ -27,9 +27,9 @@ _earned: list[int] = []
 
 
 def end_without_cleanup() -> None:
-    """Let this process end at once after all that Python runs at its end, if :func:`earn` has said how.
+    """Exit immediately after the other atexit handlers have run, provided that :func:`earn` has set an exit code.
 
-    To be called before anything else registers for the end: the last to run is the first that was registered.
+    Call this before anything else registers an atexit handler, because the first one registered runs last.
     """
     atexit.register(_end)
     if threading.current_thread() is threading.main_thread() and signal.getsignal(signal.SIGINT) is _USUAL:
@@ -37,13 +37,13 @@ def end_without_cleanup() -> None:
 
 
 def task_begins() -> None:
-    """From now on an interrupt is what the task makes of it."""
+    """Restore the default SIGINT handler, so that the task handles interrupts from now on."""
     if signal.getsignal(signal.SIGINT) is _interrupt:
         signal.signal(signal.SIGINT, _USUAL)
 
 
 def earn(code: int) -> None:
-    """Say with which exit code the command line ends."""
+    """Set the exit code of the process."""
     _earned[:] = [code]
 
 

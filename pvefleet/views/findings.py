@@ -1,4 +1,4 @@
-"""Findings: the worst first, each with what was seen and what to do."""
+"""Print findings, most severe first, each with its evidence and its fix."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _INDENT = 10
 
 
 def _(text: str) -> str:
-    """Mark a text for translation; it is looked up when it is printed, where there is another language than English."""
+    """Mark a text for translation; it is looked up when it is printed."""
     return text
 
 
@@ -30,9 +30,9 @@ _KINDS = {Severity.CRITICAL: _("critical finding"), Severity.WARNING: _("warning
 
 
 def print_findings(findings: Sequence[Finding], console: Console, *, well: str, say: Say = _) -> None:
-    """Print the findings in their order, those that say the same as one; without any, *well* unless it is empty.
+    """Print the findings in order, merging similar findings. If there are none, print *well* unless it is empty.
 
-    *say* turns an English text into one of the operator's language. What was seen stays as the tool says it.
+    *say* translates English text into the operator's language. Evidence is not translated.
     """
     if print_left_out(console):
         console.print()
@@ -40,15 +40,15 @@ def print_findings(findings: Sequence[Finding], console: Console, *, well: str, 
         if well:
             console.print(Text(well, "good"))
         return
-    by_severity = Counter(one.severity for one in findings)
+    by_severity = Counter(finding.severity for finding in findings)
     parts = (count(by_severity[severity], say(word)) for severity, word in _KINDS.items() if by_severity[severity])
     console.print(Text(", ".join(parts), "title"))
-    for one in told([_said(one, say) for one in findings], say):
-        _print(one.finding, console, say)
+    for group in told([_said(group, say) for group in findings], say):
+        _print(group.finding, console, say)
 
 
 def _said(one: Finding, say: Say) -> Finding:
-    """Return a finding in the operator's language, as far as there are words for it."""
+    """Translate a finding, as far as translations exist."""
     kind = kind_of(one.code)
     one = replace(one, fix=kind.retold(say(kind.fix), one.fix))
     if (name := say(kind.name)) != kind.name:

@@ -1,4 +1,4 @@
-"""What the texts about a cluster begin and end with: whose it is and who was read; what is wrong."""
+"""The common start and end of cluster reports: the headline, the nodes that were read, and the findings."""
 
 from __future__ import annotations
 
@@ -18,20 +18,20 @@ _HEALTH = {Health.CRITICAL: "bad", Health.WARNING: "warn", Health.OK: "good", He
 
 
 def print_headline(head: Headline, console: Console) -> None:
-    """Print how things stand, on one line however narrow the terminal is."""
-    whose = f"  {head.cluster}: "
-    room = console.width - len(head.health) - len(whose) - len(head.more)
-    text = clause(head, room) + head.more
-    console.print(Text.assemble((head.health, _HEALTH[head.health]), whose, text), no_wrap=True)
+    """Print the overall status on one line, however narrow the terminal is."""
+    prefix = f"  {head.cluster}: "
+    width = console.width - len(head.health) - len(prefix) - len(head.more)
+    text = clause(head, width) + head.more
+    console.print(Text.assemble((head.health, _HEALTH[head.health]), prefix, text), no_wrap=True)
 
 
 def print_next(head: Headline, console: Console) -> None:
-    """Print what to do next, never cut: it is there to be pasted."""
+    """Print the next action without truncating it, so that it can be pasted."""
     print_advice("next: ", head.next, console)
 
 
 def quorum_text(quorum: QuorumRow) -> Text:
-    """Return quorum with its votes in a few words."""
+    """Return a short description of the quorum state and the votes."""
     if quorum.quorate is None:
         return Text("unknown: no node reported its quorum state", "bad")
     votes = f" ({quorum.total} of {count(quorum.expected or 0, 'vote')}, {quorum.needed} needed)"
@@ -40,47 +40,47 @@ def quorum_text(quorum: QuorumRow) -> Text:
 
 
 def qdevice_text(qdevice: QdeviceRow) -> Text:
-    """Return the QDevice with its server, who is connected, and its votes."""
+    """Return the QDevice's connection state, server and votes."""
     cast = "?" if qdevice.votes_cast is None else str(qdevice.votes_cast)
     votes = f"{cast} of {count(qdevice.votes, 'vote')}" if qdevice.votes is not None else f"{cast} votes"
     where = ", ".join(part for part in (qdevice.host, qdevice.algorithm) if part)
     text = Text.assemble(qdevice_state(qdevice), f" ({where}; {votes} cast)")
-    for one in qdevice.others:
-        text.append(f", {one.node}: {one.state}", "bad")
+    for other in qdevice.others:
+        text.append(f", {other.node}: {other.state}", "bad")
     return text
 
 
 def qdevice_state(qdevice: QdeviceRow) -> Text:
-    """Return in a word or two how many nodes are connected."""
+    """Return a short label for whether the nodes are connected to the QDevice."""
     if not qdevice.others:
         return Text("connected", "good") if qdevice.connected else Text("unknown", "unseen")
     return Text("partly connected", "warn") if qdevice.connected else Text("not connected", "bad")
 
 
 Line = tuple[str, Text]
-"""A title and what stands behind it."""
+"""A label and its value."""
 
 
 def print_heading(
     report: ClusterReport, lines: Sequence[Line], console: Console, *, read: str = "", view: str = ""
 ) -> None:
-    """Print the report's own lines, and last who was read, and when. Whose it is stands above them.
+    """Print the report's own lines, followed by how many nodes were read and when. The headline names the cluster.
 
     Args:
-        read: what else is to be said of the reading.
-        view: what else is to be said where one node looked at itself alone.
+        read: text to append to the "Read" line.
+        view: text to append to the "View" line, which is printed if a node has checked only itself.
     """
-    whole = [
+    all_lines = [
         *lines,
         ("Read", Text(f"{report.nodes_read} of {count(report.nodes_total, 'node')}, {report.taken_at}{read}")),
     ]
     if report.here:
-        whole.append(("View", Text(f"from {report.here} only{view}", "warn")))
-    print_lines(whole, console)
+        all_lines.append(("View", Text(f"from {report.here} only{view}", "warn")))
+    print_lines(all_lines, console)
 
 
 def print_lines(lines: Sequence[Line], console: Console) -> None:
-    """Print the titles in a column, and what stands behind them in another."""
+    """Print labels and their values in two columns."""
     grid = Table.grid(padding=(0, 2))
     grid.add_column(no_wrap=True, style="title")
     grid.add_column()
@@ -90,13 +90,13 @@ def print_lines(lines: Sequence[Line], console: Console) -> None:
 
 
 def read_text(report: ClusterReport) -> str:
-    """Return who was read, and when, for a line that says more."""
+    """Return how many nodes were read and when, for use within a longer line."""
     return f"{report.nodes_read} of {count(report.nodes_total, 'node')} read, {report.taken_at}"
 
 
 def print_wrong(report: ClusterReport, console: Console) -> None:
-    """Print the findings; without any, that nothing is wrong as far as was seen."""
-    well = "No problems found."
+    """Print the findings, or that no problems were found on the nodes that were checked."""
+    no_findings_text = "No problems found."
     if report.here:
-        well = f"No problems found from {report.here}; the other nodes were not checked."
-    print_findings(report.findings, console, well=well)
+        no_findings_text = f"No problems found from {report.here}; the other nodes were not checked."
+    print_findings(report.findings, console, well=no_findings_text)

@@ -1,4 +1,4 @@
-"""What a report about a cluster begins and ends with: how things stand, in a line, and what to do next."""
+"""Derive the first and last line of a cluster report: the overall status, and the next action."""
 
 from __future__ import annotations
 
@@ -21,32 +21,32 @@ _WHERE = re.compile(r"\b[Oo]n ([\w.-]+):$")
 """The end of the sentence that introduces a native command."""
 _CONDITION = re.compile(r"\b(?:if|unless|once|after|otherwise|when)\b", re.IGNORECASE)
 _WHOSE = re.compile(r"\S+(?:, \S+)*(?: and \d+ more)?: ")
-"""Names in front of what is said of them."""
+"""The list of names that precedes a message about them."""
 _NAMED = 2
-"""Names in a headline."""
+"""The maximum number of names in a headline."""
 
 
 class Health(StrEnum):
-    """How things stand, in a word."""
+    """The overall status of a report."""
 
     CRITICAL = "CRITICAL"
     WARNING = "WARNING"
     OK = "OK"
     UNKNOWN = "UNKNOWN"
-    """Nothing wrong was seen, and not all was."""
+    """No problem was found, but not everything could be checked."""
 
 
 @dataclass(frozen=True, slots=True)
 class Headline:
-    """The first line and the last one.
+    """The first and the last line of a report.
 
     Attributes:
         health: see :class:`Health`.
-        cluster: whose report it is.
-        text: the worst thing, or that all is well as far as was seen.
-        brief: the same in a few words, for a narrow terminal.
-        more: what follows in any case.
-        next: a command to paste, or what else to do; empty where nothing is.
+        cluster: the cluster's name.
+        text: the most severe problem, or that none was found.
+        brief: a shorter form of the text, for a narrow terminal.
+        more: a suffix that is never truncated.
+        next: a command to paste or another action; empty if there is none.
     """
 
     health: Health
@@ -58,39 +58,39 @@ class Headline:
 
 
 def headline(report: Any) -> Headline | None:
-    """Return how things stand by *report*; None where it is not about a cluster."""
+    """Return the headline of *report*, or None if the report is not about a cluster."""
     if isinstance(report, ClusterReport):
         return _of_cluster(report)
     return _of_evidence(report) if isinstance(report, EvidenceReport) else None
 
 
 def _of_cluster(report: ClusterReport) -> Headline:
-    name, then = report.cluster or report.here or "no cluster", report.advice or next_step(report.findings)
+    name, advice = report.cluster or report.here or "no cluster", report.advice or next_step(report.findings)
     if report.nodes_read == 0:
         text = f"no node could be read (0 of {report.nodes_total})"
-        return Headline(Health.UNKNOWN, name, text, next=then)
-    wrong = [one for one in report.findings if one.severity is not Severity.INFO]
-    if wrong:
-        first = told(wrong, named=_NAMED)[0]
-        whose = "" if first.names == name else f"{first.names}: "
-        others = len(wrong) - first.number
+        return Headline(Health.UNKNOWN, name, text, next=advice)
+    problems = [finding for finding in report.findings if finding.severity is not Severity.INFO]
+    if problems:
+        first = told(problems, named=_NAMED)[0]
+        prefix = "" if first.names == name else f"{first.names}: "
+        others = len(problems) - first.number
         return Headline(
             Health(first.finding.severity.value.upper()),
             name,
             first.finding.message,
-            brief=f"{whose}{kind_of(first.finding.code).name}",
+            brief=f"{prefix}{kind_of(first.finding.code).name}",
             more=f", and {others} more" if others else "",
-            next=then,
+            next=advice,
         )
     if report.besides:
-        return Headline(Health.WARNING, name, report.besides, next=then)
+        return Headline(Health.WARNING, name, report.besides, next=advice)
     notes = f", {count(len(report.findings), 'note')}" if report.findings else ""
-    # A note is no task: where all is well, nothing has to be done.
+    # A note requires no action, so a healthy cluster gets no next step.
     return replace(_well(report, name), more=notes)
 
 
 def _well(report: ClusterReport, name: str) -> Headline:
-    """Return how far it was seen that nothing is wrong."""
+    """Return the headline of a report without problems, which states how much was checked."""
     if report.exit_code is not ExitCode.OK:
         return Headline(Health.UNKNOWN, name, "some command output could not be parsed")
     healthy = f"no problems found with {report.about}" if report.about else "no problems found"
@@ -133,9 +133,9 @@ def next_step(findings: Sequence[Finding]) -> str:
 
 
 def clause(head: Headline, room: int) -> str:
-    """Return what fits on a line of *room* columns: all clauses of the text, the first ones, or the brief."""
-    text, whose = head.text, _WHOSE.match(head.text)
-    while len(text) > room and (end := max(map(text.rfind, (": ", "; ", ", and ")))) > (whose.end() if whose else 0):
+    """Shorten the headline's text to *room* columns: drop trailing clauses, then use the brief form, then truncate."""
+    text, prefix = head.text, _WHOSE.match(head.text)
+    while len(text) > room and (end := max(map(text.rfind, (": ", "; ", ", and ")))) > (prefix.end() if prefix else 0):
         text = text[:end]
     if len(text) > room:
         text = head.brief or text

@@ -1,4 +1,4 @@
-"""Links: who reaches whom over which link, in a matrix and as a list."""
+"""Print the state of the corosync links between all nodes, as a matrix or as a list."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _STYLE = {LinkState.CONNECTED: "good", LinkState.DOWN: "bad", LinkState.UNKNOWN:
 
 
 def print_link_matrix(links: Sequence[LinkRow], names: Sequence[str], console: Console) -> None:
-    """Print a row for each node and a column for each peer, in the order of *names*; a cell has one sign per link.
+    """Print a row per node and a column per peer, in the order of *names*. A cell has one symbol per link.
 
     Where the matrix is wider than the terminal, only the links that are not connected are listed.
     """

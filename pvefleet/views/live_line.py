@@ -1,4 +1,4 @@
-"""One line about the present moment at the end of a terminal, which is gone before anything else is written there."""
+"""A live status line at the bottom of a terminal, which is erased before any other output is written."""
 
 from __future__ import annotations
 
@@ -14,32 +14,32 @@ from contextlib import contextmanager, suppress
 from pvefleet.views.outlet import Outlet
 
 _SOON = 0.3
-"""Seconds until there is a line at all: what is there by then needs none. The command took as long to start."""
+"""Seconds before the line first appears. A faster result needs no line; the command took as long to start."""
 _EVERY = 0.1
 _PIECE = 128
-"""So many bytes a terminal takes at once where it takes any."""
+"""The number of bytes that a writable terminal accepts without blocking."""
 _TO_THE_END = b"\x1b[K"
-"""Takes away what stands behind the cursor."""
+"""Erases from the cursor to the end of the line."""
 
 Text = Callable[[float, int], str]
-"""Returns the line of now, in ASCII, by the seconds that have gone by and the columns that there are."""
+"""Returns the current line in ASCII, given the elapsed seconds and the available columns."""
 
 
 @contextmanager
 def live_line(text: Text, clock: Callable[[], float]) -> Iterator[None]:
-    """Show *text* on standard error, if that is a terminal, for as long as this lasts.
+    """Show *text* on standard error, if that is a terminal, for the duration of the block.
 
-    It never fails, waits or keeps the process from ending: a terminal that is gone, stands still, belongs to another
-    job or is asking for a secret gets no line. After a question it goes on once there is an answer, and its seconds
-    begin anew.
+    The line never raises, blocks or delays the exit. It is not drawn if the terminal is disconnected, is stalled,
+    belongs to another job or is asking for a secret. After a prompt, the line returns once the prompt is answered, and
+    its timer restarts.
     """
-    there = _standard_error()
-    if there is None or not there.isatty():
+    stderr = _standard_error()
+    if stderr is None or not stderr.isatty():
         yield
         return
     # Wizards and runbooks print to standard output while the line is shown, and that is usually the same terminal.
-    outlets = [outlet for outlet in (there, _outlet_of(sys.stdout)) if outlet is not None and outlet.isatty()]
-    line = _Line(there.fileno(), text, clock, outlets)
+    outlets = [outlet for outlet in (stderr, _outlet_of(sys.stdout)) if outlet is not None and outlet.isatty()]
+    line = _Line(stderr.fileno(), text, clock, outlets)
     for outlet in outlets:
         outlet.before_write = line.give_way
     threading.Thread(target=line.keep, name="live-line", daemon=True).start()
@@ -52,16 +52,16 @@ def live_line(text: Text, clock: Callable[[], float]) -> Iterator[None]:
 
 
 def answered() -> None:
-    """Take note that a question on standard error was answered with Enter: the next line there is free."""
-    if there := _standard_error():
-        there.before_write(b"\n")
+    """Record that a prompt was answered with Enter, so that the cursor is on an empty line again."""
+    if stderr := _standard_error():
+        stderr.before_write(b"\n")
 
 
 def given_away() -> None:
-    """Take note that another program has the terminal from now on."""
+    """Record that another program is using the terminal from now on."""
     sys.stderr.flush()
-    if there := _standard_error():
-        there.before_write(b" ")
+    if stderr := _standard_error():
+        stderr.before_write(b" ")
 
 
 def _standard_error() -> Outlet | None:
@@ -74,7 +74,7 @@ def _outlet_of(stream: object) -> Outlet | None:
 
 
 class _Line:
-    """The line, and whether there is room for it."""
+    """The live line, and whether the cursor is on an empty line where it can be drawn."""
 
     def __init__(self, terminal: int, text: Text, clock: Callable[[], float], outlets: Sequence[Outlet]) -> None:
         self._terminal = terminal
@@ -88,17 +88,17 @@ class _Line:
         self._free = True
 
     def keep(self) -> None:
-        """Draw it anew whenever it says something else, until the end."""
-        # Where no job in the background may write, one that tries is stopped as a whole.
+        """Redraw the line whenever its text changes, until :meth:`end` is called."""
+        # With TOSTOP set, a background job that writes to the terminal would be stopped entirely.
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTTOU})
-        over = self._over.wait(_SOON)
-        while not over:
+        ended = self._over.wait(_SOON)
+        while not ended:
             with suppress(Exception):
                 self._draw()
-            over = self._over.wait(_EVERY)
+            ended = self._over.wait(_EVERY)
 
     def give_way(self, written: bytes | bytearray | memoryview) -> None:
-        """Make room for what somebody else is about to write. What does not end its line keeps it: a question."""
+        """Erase the line before other output. Output without a final newline, such as a prompt, keeps it hidden."""
         with self._lock:
             self._clear()
             free = bytes(written[-1:]) == b"\n"
@@ -107,7 +107,7 @@ class _Line:
             self._free = free
 
     def end(self) -> None:
-        """Take it away for good."""
+        """Erase the line permanently."""
         with self._lock:
             self._over.set()
             self._clear()
@@ -117,10 +117,10 @@ class _Line:
             if any(outlet.writing for outlet in self._outlets):
                 return
             if self._over.is_set() or not self._free or not termios.tcgetattr(self._terminal)[3] & termios.ECHO:
-                # What is typed is not shown: another program asks for a secret, such as the agent that holds the key.
+                # If echo is off, another program, such as ssh-agent, is asking for a secret.
                 return
-            room = (os.get_terminal_size(self._terminal).columns or 80) - 1
-            text = self._text(self._clock() - self._since, room)
+            width = (os.get_terminal_size(self._terminal).columns or 80) - 1
+            text = self._text(self._clock() - self._since, width)
             if text != self._shown:
                 self._shown = text
                 self._put(b"\r" + text.encode("ascii", "replace") + _TO_THE_END)
@@ -132,11 +132,11 @@ class _Line:
                 self._put(b"\r" + _TO_THE_END)
 
     def _put(self, data: bytes) -> None:
-        """Write it where that needs no waiting, and where it is this job's turn."""
-        with suppress(OSError):  # there are terminals without jobs
+        """Write *data* if that does not block and this is the foreground job."""
+        with suppress(OSError):  # Some terminals have no job control.
             if os.tcgetpgrp(self._terminal) != os.getpgrp():
                 return
-        asked = select.poll()
-        asked.register(self._terminal, select.POLLOUT)
-        while data and asked.poll(0) == [(self._terminal, select.POLLOUT)]:
+        poller = select.poll()
+        poller.register(self._terminal, select.POLLOUT)
+        while data and poller.poll(0) == [(self._terminal, select.POLLOUT)]:
             data = data[os.write(self._terminal, data[:_PIECE]) :]

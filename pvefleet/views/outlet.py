@@ -1,8 +1,8 @@
-"""Standard output and error as a change needs them: whatever becomes of them, it goes on to its end.
+"""Standard output and standard error that cannot interrupt a run.
 
-A pipe that closes, a full disk, a terminal that is gone or stands still: while a run is under way, none of them fails a
-write or keeps it waiting. Outside of a run, standard output is as everywhere: what cannot be written is an error, for
-it is the result. On standard error it never is one.
+During a run, a closed pipe, a full disk, or a disconnected or stalled terminal neither fails nor blocks a write.
+Outside a run, a failed write to standard output is an error as usual, because that output is the result. A failed write
+to standard error is never an error.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from pathlib import Path
 from typing import TextIO, cast
 
 _PIPE_PIECE, _TERMINAL_PIECE = 4096, 128
-"""So many bytes are taken without waiting wherever one is."""
+"""The number of bytes that a writable pipe or terminal accepts without blocking."""
 _MOST_ASIDE = 65536
-"""So many bytes wait for a terminal that stands still. What comes on top of them is in the journal."""
+"""The maximum number of bytes buffered for a stalled standard error. Later output is dropped; the journal has it."""
 
 
 class Outlet(io.FileIO):
-    """One of the two; *result* is standard output."""
+    """The raw stream of standard output (if *result* is set) or of standard error."""
 
     def __init__(self, descriptor: int, *, result: bool) -> None:
         super().__init__(descriptor, "w", closefd=False)
@@ -34,15 +34,15 @@ class Outlet(io.FileIO):
         self._left = bytearray()
         self._running = False
         self.before_write: Callable[[bytes | bytearray | memoryview], None] = lambda _: None
-        """Handed all that is written, before it is: whoever shows something there for a moment takes it away."""
+        """Called with the data before each write, so that a live line can be erased first."""
         self.writing = False
         """Set from the call of :attr:`before_write` until the data is written: nothing may be drawn in between."""
 
     def write(self, data: bytes | bytearray | memoryview, /) -> int:  # type: ignore[override]
-        """Write it, or keep it for later where a run must not wait.
+        """Write *data*. During a run, buffer whatever cannot be written without blocking.
 
         Raises:
-            OSError: it is the result, and no run is under way.
+            OSError: a write to standard output has failed outside a run.
         """
         self.writing = True
         try:
@@ -59,7 +59,7 @@ class Outlet(io.FileIO):
         except BaseException as error:
             failed = isinstance(error, OSError)
             if failed and self._result and self._running:
-                # Kept: a disk may have room again before the run ends, and if not, the report will find out.
+                # Keep the data. The disk may have space again before the run ends; if not, printing the report fails.
                 return len(data)
             self._left.clear()
             if self._result or not failed:
@@ -67,11 +67,11 @@ class Outlet(io.FileIO):
         return len(data)
 
     def begin(self) -> None:
-        """Wait for nobody from now on: a run begins."""
+        """Stop blocking on writes, because a run begins."""
         self._running = True
 
     def end(self) -> None:
-        """It is over: now whoever reads may take their time, as with any program."""
+        """Write the buffered data and block on writes again, because the run has ended."""
         self._running = False
         try:
             self._pour()
@@ -79,60 +79,60 @@ class Outlet(io.FileIO):
             if not self._result:
                 self._left.clear()
         except KeyboardInterrupt:
-            # Nobody wants to read it any more; what became of the run is still to be reported, on a line of its own.
+            # Drop the backlog but finish the current line, so that the run's outcome is reported on a new line.
             del self._left[self._left.find(b"\n") + 1 :]
 
     def _pour(self) -> None:
-        asked = select.poll()
-        asked.register(self.fileno(), select.POLLOUT)
-        while self._left and asked.poll(0 if self._running else None):
-            # None: a terminal that somebody else has told not to wait.
+        poller = select.poll()
+        poller.register(self.fileno(), select.POLLOUT)
+        while self._left and poller.poll(0 if self._running else None):
+            # write() returns None if another program has made the terminal non-blocking.
             del self._left[: super().write(self._left[: self._piece]) or 0]
 
 
 @contextmanager
 def run_under_way() -> Iterator[None]:
-    """Let nothing that is told until the end of this fail a write, or keep it waiting."""
+    """Keep writes to standard output and standard error from failing or blocking within this block."""
     raws = [getattr(getattr(stream, "buffer", None), "raw", None) for stream in (sys.stdout, sys.stderr)]
     outlets = [raw for raw in raws if isinstance(raw, Outlet)]
-    for one in outlets:
-        one.begin()
+    for stream_outlet in outlets:
+        stream_outlet.begin()
     try:
         yield
     finally:
-        for one in outlets:
-            one.end()
+        for stream_outlet in outlets:
+            stream_outlet.end()
 
 
 @contextmanager
 def uninterrupted() -> Iterator[None]:
-    """Let an interrupt wait until the end of this: half an event is none, and what follows it would be torn as well.
+    """Defer SIGINT and SIGHUP until the end of this block, so that an event is never written only in part.
 
-    Only what never waits belongs here.
+    The code in the block must never wait.
     """
-    came: list[signal.Signals] = []
-    before = {}
+    received: list[signal.Signals] = []
+    handlers = {}
     try:
         if threading.current_thread() is threading.main_thread():
             for number in (signal.SIGINT, signal.SIGHUP):
                 handler = signal.getsignal(number)
-                # One that is ignored, or ends the process, stays as it is.
+                # Leave a signal alone if it is ignored or has its default action.
                 if callable(handler):
-                    before[number] = handler
-                    signal.signal(number, lambda number, _frame: came.append(signal.Signals(number)))
+                    handlers[number] = handler
+                    signal.signal(number, lambda number, _frame: received.append(signal.Signals(number)))
         yield
     finally:
-        for number, handler in before.items():
+        for number, handler in handlers.items():
             signal.signal(number, handler)
-    for number in came[:1]:
-        before[number](number, None)
+    for number in received[:1]:
+        handlers[number](number, None)
 
 
 def open_outlets() -> None:
-    """Put outlets in the place of this process's standard output and error.
+    """Replace this process's standard output and standard error with outlets.
 
-    A descriptor that is closed (``2>&-``) becomes one that takes nothing: no connection to a node may get its number.
-    Streams that somebody has put there for a purpose stay.
+    A closed descriptor (``2>&-``) is reopened as one that accepts nothing, so that no connection to a node gets its
+    number. A stream that other code has already replaced is left alone.
     """
     if sys.stdin is None:
         sys.stdin = Path(os.devnull).open(encoding="utf-8")  # noqa: SIM115
@@ -146,7 +146,7 @@ def open_outlets() -> None:
 
 
 def outlet(there: TextIO | None, *, result: bool) -> TextIO:
-    """Return a stream that writes where *there* does; nowhere, if its descriptor is closed and *there* is None."""
+    """Return an outlet on the descriptor of *there*. If *there* is None because it is closed, nothing is written."""
     descriptor = os.open(os.devnull, os.O_RDONLY) if there is None else there.fileno()
     if there is not None:
         with suppress(OSError):

@@ -1,4 +1,4 @@
-"""The forms in which a report can be printed."""
+"""The output formats of a report."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ from enum import StrEnum
 
 
 class Output(StrEnum):
-    """What ``-o`` takes; TABLES is what is printed without it."""
+    """The values of ``-o``. TABLES is the default."""
 
     TABLES = "tables"
     JSON = "json"
     WIDE = "wide"
     """Tables with all columns, however wide the terminal is."""
     HTML = "html"
-    """One page that needs nothing else."""
+    """One self-contained page."""
     NAME = "name"
-    """The names alone, one a line: for a loop in a shell."""
+    """Only the names, one per line, for use in shell loops."""

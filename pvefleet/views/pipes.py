@@ -1,4 +1,4 @@
-"""What is left to say when nobody reads standard output any more: ``fab --list | head -1``."""
+"""Exit quietly if the reader of standard output has exited, as in ``fab --list | head -1``."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from typing import NoReturn
 from pvefleet.views.outlet import open_outlets
 
 _SIGPIPE_EXIT = 141
-"""What a shell says of a program that a closed pipe ended, as of ``ls`` and ``git``."""
+"""The exit status that a shell reports for a program killed by SIGPIPE, such as ``ls`` or ``git``."""
 
 
 def quiet_on_a_closed_pipe() -> None:
-    """Let a program that fails on a closed standard output end without a traceback, with exit code 141.
+    """Exit with code 141 and no traceback if a write fails because standard output is a closed pipe.
 
-    Invoke prints lists and help itself and lets the error pass. SIGPIPE's default would end it too, but also a
-    procedure whose connection to a node closes.
+    Invoke prints task lists and help itself, and does not catch that error. The default action of SIGPIPE would end the
+    process too, but it would also kill a run whose connection to a node closes.
     """
     open_outlets()
-    before = sys.excepthook
+    previous_hook = sys.excepthook
 
     def hook(kind: type[BaseException], error: BaseException, trace: TracebackType | None) -> None:
         if not (isinstance(error, BrokenPipeError) and nobody_reads()):
-            before(kind, error, trace)
+            previous_hook(kind, error, trace)
             return
         _end()
 
@@ -41,16 +41,16 @@ def quiet_on_a_closed_pipe() -> None:
 
 
 def _end() -> NoReturn:
-    # What is buffered cannot be written either: Python's own last flush must not find the pipe.
+    # The buffer cannot be written either, so Python's final flush must not reach the pipe.
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     os._exit(_SIGPIPE_EXIT)
 
 
 def nobody_reads() -> bool:
-    """Is standard output a pipe whose reader has left? Another pipe's end is an error like any other."""
-    asked = select.poll()
+    """Check whether standard output is a pipe without a reader. Any other broken pipe is an ordinary error."""
+    poller = select.poll()
     try:
-        asked.register(sys.stdout.fileno(), 0)
+        poller.register(sys.stdout.fileno(), 0)
     except (OSError, ValueError):
         return False
-    return any(event & select.POLLERR for _, event in asked.poll(0))
+    return any(event & select.POLLERR for _, event in poller.poll(0))

@@ -1,4 +1,4 @@
-"""Reports as JSON: one document, the same keys always, unknown values as null."""
+"""Reports as JSON: one document that always has the same keys, with null for unknown values."""
 
 from __future__ import annotations
 
@@ -11,15 +11,16 @@ from typing import Any
 from pvefleet.core.stored_names import kind_name, stored_keys
 
 VERSION = 1
-"""Raised when a key changes its meaning or goes away; new keys do not raise it."""
+"""Increase this when a key changes its meaning or is removed, but not when a key is added."""
 _AT_ONCE = 20_000
 
 
 def document(report: Any, *, one_line: bool = False, cluster: str = "", taken_at: str = "") -> Iterator[str]:
-    """Yield the JSON text of *report* and a line end, in parts; its kind and format version first, its exit code last.
+    """Yield the JSON text of *report* in chunks, ending with a newline.
 
-    Every document has *cluster*, *taken_at* and findings: these here where the report has no fields for them. One that
-    names a field as ``listed`` is that field's list and nothing else.
+    The kind and format version come first, and the exit code last. Every document has a cluster, a time and findings;
+    *cluster* and *taken_at* are used if the report has no such fields. If the report's ``listed`` attribute names a
+    field, the document is only that field's list.
     """
     indent = None if one_line else 2
     encoder = json.JSONEncoder(indent=indent, ensure_ascii=False, default=_one_level, check_circular=False)
@@ -28,7 +29,7 @@ def document(report: Any, *, one_line: bool = False, cluster: str = "", taken_at
 
 
 def event_line(event: Any) -> str:
-    """Return an event of a running change on one line: it has a kind and no exit code."""
+    """Return a progress event as one line of JSON, which has a kind but no exit code."""
     return json.dumps(_head(event) | _one_level(event), ensure_ascii=False, default=_one_level)
 
 
@@ -46,21 +47,21 @@ def _head(value: Any) -> dict[str, Any]:
 
 
 def _one_level(value: Any) -> Any:
-    """Return what JSON has no form for as something that it has one for, or that is made of such."""
+    """Convert one level of a value that json cannot encode. The encoder calls this again for nested values."""
     kind: Any = type(value)
     if keys := stored_keys(kind):
         return {key: getattr(value, name) for key, name in keys.items()}
     if isinstance(value, Enum):
         return value.value
     if isinstance(value, Mapping):
-        return {str(key): one for key, one in value.items()}
+        return {str(key): item for key, item in value.items()}
     if isinstance(value, Iterable):
         return _Array(value)
     raise TypeError(f"{kind.__name__} has no JSON form")
 
 
 class _Array(list[Any]):
-    """What is made whenever one goes through it: json takes lists alone, and asks first if there is anything in one."""
+    """A lazy iterable that poses as a list, because json encodes only lists and first tests whether one is empty."""
 
     def __init__(self, items: Iterable[Any]) -> None:
         super().__init__(islice(items, 1))

@@ -1,4 +1,4 @@
-"""The one door to standard output: a report goes in, a table or a JSON document comes out."""
+"""Print reports as tables, JSON or HTML. All results reach standard output through this module."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from rich.console import Console
 
     Views = Callable[[Any], Callable[[Any, Console], Iterable[None] | None]]
-    """What gives the function that prints a report on a console; one that prints very much pauses now and then."""
+    """Returns the function that prints a given report. A function with long output yields to have it written."""
 
 _HOME = "\x1b[H"
 _END_OF_LINE = "\x1b[K\n"
@@ -39,36 +39,36 @@ def present(
     out: TextIO | None = None,
     width: int | None = None,
 ) -> None:
-    """Print *report* as one JSON document, as its view does, or its names alone.
+    """Print *report* as one JSON document, through its view, or as a list of names.
 
     Args:
-        one_line: print the document on one line: it is the last of a series.
-        cluster, taken_at: what the document says of these where the report does not.
+        one_line: print the JSON document on one line, because it ends a stream of JSON lines.
+        cluster, taken_at: values for the JSON document if the report has no such fields.
         out: standard output by default.
-        width: columns of the tables; the terminal's by default.
+        width: the width of tables; the terminal's width by default.
     """
     out = out or sys.stdout
     if output is not Output.JSON:
         _write(_text(report, views, out, output, width), out)
         return
     _write(_json(report, out, one_line=one_line, cluster=cluster, taken_at=taken_at), out)
-    # A document that is a list has no room for them.
+    # A JSON document that is a list has no place for notes.
     for aside in getattr(report, "asides", ()):
         present_aside(aside)
 
 
 def present_page(report: Any, page: Callable[[Any], str]) -> None:
-    """Print *report* as HTML, in ASCII: it is the same page whatever the terminal's encoding is."""
+    """Print *report* as HTML. The output is ASCII, so that it does not depend on the terminal's encoding."""
     _write([page(cleaned(report)).encode("ascii", "xmlcharrefreplace").decode()], sys.stdout)
 
 
 def present_aside(text: str) -> None:
-    """Print what has to be known beside the result."""
+    """Print a note to standard error."""
     sys.stderr.write(f"note  {one_line(with_local_times(text))}\n")
 
 
 def present_next(report: Any, views: Views, *, output: Output, cluster: str = "", taken_at: str = "") -> bool:
-    """Print one report of a series, as one line of JSON or as its view does; say whether anybody still reads."""
+    """Print one report of a series, as a JSON line or through its view. Return whether the output is still read."""
     out = sys.stdout
     if output is Output.JSON:
         return _write(_json(report, out, one_line=True, cluster=cluster, taken_at=taken_at), out)
@@ -76,12 +76,12 @@ def present_next(report: Any, views: Views, *, output: Output, cluster: str = ""
 
 
 def has_a_screen(output: Output) -> bool:
-    """Can one report be printed over another in this form? On a terminal, as tables."""
+    """Check whether reports can be redrawn in place, which requires tables on a terminal."""
     return output in (Output.TABLES, Output.WIDE) and sys.stdout.isatty()
 
 
 def present_in_place(report: Any, views: Views, *, output: Output, before: Any = None) -> None:
-    """Print a report over the one *before*, on a terminal, with a sign at each line that does not say the same."""
+    """Redraw a report over the report *before* on a terminal, and mark the lines that have changed."""
     from pvefleet.views import watched
     from pvefleet.views.console import console
     from pvefleet.views.headline import headline
@@ -92,11 +92,11 @@ def present_in_place(report: Any, views: Views, *, output: Output, before: Any =
     def lines(one: Any) -> list[str]:
         return "".join(_text(one, views, out, output, max(1, size.width - watched.MARGIN))).splitlines()
 
-    now = lines(report)
+    current = lines(report)
     shown = watched.on_screen(
-        now,
-        watched.changed(now, now if before is None else lines(before)),
-        # The cursor stands in the last row.
+        current,
+        watched.changed(current, current if before is None else lines(before)),
+        # The cursor occupies the last row.
         rows=size.height - 1,
         columns=size.width,
         newest_last=headline(report) is None,
@@ -105,22 +105,22 @@ def present_in_place(report: Any, views: Views, *, output: Output, before: Any =
 
 
 def present_plan(plan: Any, views: Views) -> None:
-    """Print a plan that is about to be asked about, on standard error: standard output is for the result."""
+    """Print a plan before its prompt. It goes to standard error, because standard output is for the result."""
     sys.stderr.writelines(_text(plan, views, sys.stderr))
     sys.stderr.flush()
 
 
 def print_event(event: Any) -> None:
-    """Print one event of a running change as one line of JSON, at once."""
+    """Print and flush one progress event as a line of JSON."""
     _write([_encodable(f"{event_line(event)}\n", sys.stdout)], sys.stdout)
 
 
 def _encodable(text: str, out: TextIO) -> str:
-    """Return a JSON text with what *out* cannot show written as JSON's own escapes."""
+    """Return a JSON text with its non-ASCII characters escaped if *out* cannot encode them."""
     try:
         text.encode(out.encoding or "utf-8")
     except UnicodeEncodeError:
-        # Only strings hold anything but ASCII.
+        # Non-ASCII characters can occur only inside JSON strings.
         text = "".join(char if char.isascii() else json.dumps(char)[1:-1] for char in text)
     return text
 
@@ -141,7 +141,7 @@ def _text(
     from pvefleet.views.headline import headline
 
     target = console(out, width, wide=output is Output.WIDE)
-    # It would ask for the terminal's size again with every line.
+    # Fix the size, or rich queries the terminal again for every line.
     target.size = target.size
     shown = cleaned(report)
     head = headline(shown)
@@ -163,12 +163,12 @@ def _text(
     while more:
         with target.capture() as captured:
             more = next(printing)
-        # Tables pad their last column; blanks at the end of a line only get in the way of whoever copies or diffs it.
+        # Tables pad their last column, and trailing spaces are a nuisance when the output is copied or compared.
         yield "".join(f"{_trimmed(row)}\n" for row in captured.get().splitlines())
 
 
 def _trimmed(row: str) -> str:
-    """Return *row* without the blanks that have nothing but blanks and ends of colours behind them."""
+    """Return *row* without trailing spaces, including spaces that are followed only by color codes."""
     colours = ""
     while True:
         row = row.rstrip()
@@ -179,15 +179,15 @@ def _trimmed(row: str) -> str:
 
 
 def _write(parts: Iterable[str], out: TextIO) -> bool:
-    """Write a text. The reader (head, less) may leave: what it wanted, it has. Any other failure is one.
+    """Write *parts*, and return whether the output is still being read.
 
-    Return whether anybody still reads.
+    A reader such as head or less may exit early, which is not an error. Any other failure raises Undelivered.
     """
     try:
         out.writelines(parts)
         out.flush()
     except OSError as error:
-        # What is still buffered cannot be written either: Python must not find it at exit, and complain.
+        # The buffer cannot be written either. Redirect it, so that Python does not report an error at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), out.fileno())
         if not isinstance(error, BrokenPipeError):
             raise Undelivered(f"cannot write the output: {error.strerror}") from error

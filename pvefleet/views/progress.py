@@ -31,14 +31,14 @@ LONG_STEP = 10.0
 """Seconds after which a running step gets a start line, if the output is not a terminal."""
 _OVER = WELL | FAILED
 _PARTS = 10
-"""Where there is no terminal, a line tells of each tenth that is done."""
+"""Without a terminal, one line is printed for each tenth of the steps."""
 
 
 @contextmanager
 def progress(*, as_json: bool, quiet: bool = False) -> Iterator[Tell]:
-    """Give a function that shows events as they come, and never fails: what cannot be told is in the journal.
+    """Yield a function that displays events as they occur. It never raises; the journal has whatever was not shown.
 
-    With *as_json* each is one line of JSON on standard output; otherwise *quiet* shows nothing.
+    With *as_json*, each event is one line of JSON on standard output. Otherwise, *quiet* suppresses all output.
     """
     console = console_on(sys.stderr)
     view: _Plain | _Live | Bar = _Live(console) if console.is_terminal else _Plain(console)
@@ -69,7 +69,7 @@ def progress(*, as_json: bool, quiet: bool = False) -> Iterator[Tell]:
 
 
 def _unhindered() -> AbstractContextManager[None]:
-    """Let a view fail: a run goes on. rich would end the program where a pipe is closed."""
+    """Suppress display errors, so that the run continues. rich raises SystemExit on a closed pipe."""
     return suppress(Exception, SystemExit)
 
 
@@ -148,16 +148,16 @@ class _Live:
         self._status.update(_live_text(oldest, len(self._running) - 1, width) if oldest else _BETWEEN_STEPS)
 
     def stop(self) -> None:
-        """Take the live line away."""
+        """Remove the live line."""
         if self._shown:
             self._shown = False
             self._status.stop()
 
 
 class Bar:
-    """A bar with counts, for a run of many steps, and a line for each that fails.
+    """A progress bar with counts for a run with many steps, and one line for each failed step.
 
-    Once a tenth is through it says about how long the rest takes: before that nobody can know.
+    The remaining time is estimated only after a tenth of the steps, because an earlier estimate would be meaningless.
     """
 
     def __init__(self, console: Console) -> None:
@@ -188,7 +188,7 @@ class Bar:
             self.stop()
 
     def stop(self) -> None:
-        """Take the bar away."""
+        """Remove the bar."""
         if self._console.is_terminal:
             self._progress.stop()
 
@@ -200,23 +200,23 @@ class Bar:
             self._outcomes[event.phase] += 1
             if event.phase not in WELL:
                 self._console.print(_result(event))
-        over = self._before + self._outcomes.total()
+        finished = self._before + self._outcomes.total()
         failed = sum(self._outcomes[phase] for phase in FAILED)
-        left = self._left(over)
-        parts = (f"{len(self._working)} running", f"{failed} failed" if failed else "", left)
+        remaining = self._left(finished)
+        parts = (f"{len(self._working)} running", f"{failed} failed" if failed else "", remaining)
         detail = ", ".join(filter(None, parts))
-        self._progress.update(self._task, completed=over, detail=detail)
-        another_part = over * _PARTS // self._count > (over - 1) * _PARTS // self._count
-        if not self._console.is_terminal and event.phase in _OVER and another_part:
-            self._console.print(f"{over} of {self._count} steps, {detail}")
+        self._progress.update(self._task, completed=finished, detail=detail)
+        next_tenth = finished * _PARTS // self._count > (finished - 1) * _PARTS // self._count
+        if not self._console.is_terminal and event.phase in _OVER and next_tenth:
+            self._console.print(f"{finished} of {self._count} steps, {detail}")
 
     def _left(self, over: int) -> str:
-        """Return about how long the rest takes, by what this attempt has come to; empty where that says too little."""
-        now = over - self._before
-        if now * _PARTS < self._count or over >= self._count:
+        """Return the remaining time, estimated from this attempt's rate, or an empty string if it is too early."""
+        finished_now = over - self._before
+        if finished_now * _PARTS < self._count or over >= self._count:
             return ""
         elapsed = self._progress.tasks[self._task].elapsed or 0.0
-        seconds = elapsed / now * (self._count - over)
+        seconds = elapsed / finished_now * (self._count - over)
         return f"about {age(seconds)} left" if seconds >= 1 else ""
 
 
@@ -232,16 +232,16 @@ def _live_text(event: RunEvent, others: int, width: int) -> Text:
     """
     title = Text(f"{_place(event)} {event.title}")
     limit = f"timeout in {duration(event.left)}" if event.left is not None else ""
-    aside = ", ".join(filter(None, (limit, f"{others} more running" if others else "")))
-    aside = f" ({aside})" if aside else ""
+    suffix = ", ".join(filter(None, (limit, f"{others} more running" if others else "")))
+    suffix = f" ({suffix})" if suffix else ""
     why = f": {event.why}" if event.why else ""
-    if title.cell_len + len(why) + len(aside) <= width:
-        return title + Text(f"{why}{aside}", "unseen")
+    if title.cell_len + len(why) + len(suffix) <= width:
+        return title + Text(f"{why}{suffix}", "unseen")
     title.truncate(width, overflow="ellipsis")
-    if not (why or aside):
+    if not (why or suffix):
         return title
     indent = " " * (_SPINNER + len(_place(event)) + 1)
-    detail = Text(f"{indent}{event.why or 'running'}{aside}", "unseen")
+    detail = Text(f"{indent}{event.why or 'running'}{suffix}", "unseen")
     detail.truncate(width, overflow="ellipsis")
     return Text("\n").join((title, detail))
 

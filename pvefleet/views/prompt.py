@@ -1,4 +1,4 @@
-"""Questions. They go to standard error and are answered on standard input, so that a report can still be piped."""
+"""Prompts. They are printed on standard error and read from standard input, so that a report can still be piped."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _DEFAULT_WIDTH = 80
 
 
 def ask_yes(question: str) -> bool:
-    """Ask a plain question; anything but y or yes (o or oui) is no."""
+    """Ask a yes/no question. Any answer except y or yes (o or oui) means no."""
     return ask_text(f"{question} [y/N] ").lower() in ("y", "yes", "o", "oui")
 
 
@@ -50,7 +50,7 @@ def _wrapped(question: str) -> str:
 
 
 def _answer() -> str:
-    """Return the line that was typed; a terminal that is gone answers nothing."""
+    """Return the line that was typed, or an empty string if the terminal has disconnected."""
     try:
         return sys.stdin.readline().strip()
     except OSError:
@@ -60,17 +60,17 @@ def _answer() -> str:
 
 
 def ask_secret(question: str) -> str:
-    """Ask for something that is not shown while it is typed."""
+    """Ask for a secret without echoing it."""
     return getpass.getpass(one_line(question), stream=sys.stderr)
 
 
 def read_secret() -> str:
-    """Return the next line of standard input, where nobody is there to be asked."""
+    """Read a secret from the next line of standard input, for non-interactive use."""
     return sys.stdin.readline().rstrip("\r\n")
 
 
 def read_piped(max_bytes: int) -> str | None:
-    """Return all of standard input; None where that is a terminal, on which it would look like a hang."""
+    """Return all of standard input, or None if it is a terminal, where reading would look like a hang."""
     if sys.stdin.isatty():
         return None
     data = sys.stdin.buffer.read(max_bytes + 1)

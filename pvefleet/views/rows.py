@@ -1,4 +1,4 @@
-"""Rows in columns, for lists of thousands: rich's tables take seconds for those, this takes a fraction of one."""
+"""Print tables with thousands of rows in a fraction of a second. rich's tables take seconds for as many rows."""
 
 from __future__ import annotations
 
@@ -19,26 +19,26 @@ _Styled = tuple[str, str]
 
 _GAP = 2
 _LEAST = 8
-"""A text that gives way is not made narrower than this, as long as others can still be."""
+"""A column is not shrunk below this width as long as other columns can still shrink."""
 _LEAST_FREE = 16
-"""Free text that has less room says nothing."""
+"""The minimum width at which free text is still useful."""
 _CUT = "…"
 _NOTHING = frozenset({"", "-"})
 
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """One column.
+    """One column of a table.
 
-    What a command exists for has a column that never gives way: where it does not fit, its texts take several lines.
+    Make the column with a command's main information one that never shrinks: if it does not fit, its text wraps.
 
     Attributes:
-        name: its heading; a list whose headings are all empty has no heading line.
-        right: are its texts set to the right?
-        gives: where the lines do not fit, columns with the highest number give way first; 0 never does.
-        drops: is it left out rather than cut? Half a number is another number.
-        free: is it free text? That is cut first, and then left out.
-        below: do its texts go below their rows rather than be left out?
+        name: the heading. A table whose headings are all empty has no heading line.
+        right: align the text to the right.
+        gives: if the table is too wide, the columns with the highest value shrink first. 0 means never.
+        drops: hide the column instead of truncating it, because a truncated number would be misleading.
+        free: the column contains free text, which is truncated first and then hidden.
+        below: print the text below its row instead of hiding it.
     """
 
     name: str
@@ -50,33 +50,35 @@ class Column:
 
     @property
     def leaves(self) -> bool:
-        """Does it go altogether where it cannot be read any more?"""
+        """Whether the column is removed from the table once it is too narrow to read."""
         return self.drops or self.free or self.below
 
 
 def print_rows(columns: Sequence[Column], rows: Sequence[Sequence[Cell]], console: Console) -> None:
-    """Print one line per row, never wider than there is room, and note which columns found none.
+    """Print one line per row within the available width, and record which columns were hidden.
 
-    One that gives way is left out as well where no row has anything in it, unless all are asked for.
+    A column that may shrink is also omitted if it has no value in any row, unless all columns were requested.
     """
-    nothing = frozenset({""}) if shows_all(console) else _NOTHING
-    said = [at for at, column in enumerate(columns) if not column.gives or not _empty(rows, at, nothing)]
-    kept = [columns[at] for at in said]
-    texts = [[_styled(row[at]) for at in said] for row in rows]
+    empty_values = frozenset({""}) if shows_all(console) else _NOTHING
+    visible = [
+        index for index, column in enumerate(columns) if not column.gives or not _empty(rows, index, empty_values)
+    ]
+    kept = [columns[index] for index in visible]
+    texts = [[_styled(row[index]) for index in visible] for row in rows]
     natural = _widths(kept, texts)
     space = room(console)
     widths = _fit(kept, natural, space)
-    leave_out(console, [kept[at].name for at, width in enumerate(widths) if not width and not kept[at].below])
-    below = [at for at, width in enumerate(widths) if not width and kept[at].below]
-    folded = [at for at, column in enumerate(kept) if not column.gives and 0 < widths[at] < natural[at]]
+    leave_out(console, [kept[index].name for index, width in enumerate(widths) if not width and not kept[index].below])
+    below = [index for index, width in enumerate(widths) if not width and kept[index].below]
+    folded = [index for index, column in enumerate(kept) if not column.gives and 0 < widths[index] < natural[index]]
     lines: list[Sequence[_Styled]] = []
     under: dict[int, list[_Styled]] = {}
     for row in texts:
         lines += _folded(row, folded, widths, console) if folded else [row]
-        for text, style in (row[at] for at in below if row[at][0] not in _NOTHING):
+        for text, style in (row[index] for index in below if row[index][0] not in _NOTHING):
             indent = min(widths[0] + _GAP, space // 4)
             wrapped = Text(text).wrap(console, space - indent)
-            under.setdefault(len(lines) - 1, []).extend((" " * indent + one.plain.rstrip(), style) for one in wrapped)
+            under.setdefault(len(lines) - 1, []).extend((" " * indent + line.plain.rstrip(), style) for line in wrapped)
     console.print(_Rows(kept, lines, widths, under, space), soft_wrap=shows_all(console))
 
 
@@ -91,43 +93,45 @@ def _styled(cell: Cell) -> _Styled:
 def _widths(columns: Sequence[Column], rows: Sequence[Sequence[_Styled]]) -> list[int]:
     widths = [cell_len(column.name) for column in columns]
     for row in rows:
-        for at, (text, _) in enumerate(row):
-            if len(text) > widths[at] or not text.isascii():
-                widths[at] = max(widths[at], cell_len(text))
+        for index, (text, _) in enumerate(row):
+            if len(text) > widths[index] or not text.isascii():
+                widths[index] = max(widths[index], cell_len(text))
     return widths
 
 
 def _fit(columns: Sequence[Column], natural: Sequence[int], space: int) -> list[int]:
-    """Return widths that fit, 0 for a column that is left out or stands below: one after the other gives way."""
+    """Shrink the columns one by one until they fit. Return their widths, with 0 for a removed column."""
     fitted = list(natural)
     spare = space + _GAP - sum(width + _GAP for width in natural)
-    giving = sorted((at for at, one in enumerate(columns) if one.gives), key=lambda at: -columns[at].gives)
+    shrinkable = sorted(
+        (index for index, column in enumerate(columns) if column.gives), key=lambda index: -columns[index].gives
+    )
     for floor in (_LEAST, 1):
-        for at in giving:
+        for index in shrinkable:
             if spare >= 0:
                 break
-            less = min(-spare, max(0, fitted[at] - _least(columns[at], natural[at], floor)))
-            fitted[at] -= less
+            less = min(-spare, max(0, fitted[index] - _least(columns[index], natural[index], floor)))
+            fitted[index] -= less
             spare += less
-            if spare < 0 and columns[at].leaves and fitted[at]:
-                spare += fitted[at] + _GAP
-                fitted[at] = 0
-    # The last one to be left out may have left more room than was needed: the most important have it.
-    for at in reversed(giving):
-        gap = 0 if fitted[at] else _GAP
-        more = min(natural[at] - fitted[at], spare - gap)
-        if more > 0 and fitted[at] + more >= _least(columns[at], natural[at], 1):
-            fitted[at] += more
+            if spare < 0 and columns[index].leaves and fitted[index]:
+                spare += fitted[index] + _GAP
+                fitted[index] = 0
+    # Removing the last column may have freed more space than needed. Give that to the most important columns.
+    for index in reversed(shrinkable):
+        gap = 0 if fitted[index] else _GAP
+        more = min(natural[index] - fitted[index], spare - gap)
+        if more > 0 and fitted[index] + more >= _least(columns[index], natural[index], 1):
+            fitted[index] += more
             spare -= more + gap
     for _ in range(-spare):
-        # Whatever never gives way takes several lines; numbers last.
-        widest = max(range(len(fitted)), key=lambda at: (fitted[at] > 1, not columns[at].right, fitted[at]))
+        # Wrap the columns that never shrink, numeric columns last.
+        widest = max(range(len(fitted)), key=lambda index: (fitted[index] > 1, not columns[index].right, fitted[index]))
         fitted[widest] = max(1, fitted[widest] - 1)
     return fitted
 
 
 def _least(column: Column, natural: int, floor: int) -> int:
-    """Return the width below which a column is left out, or *floor* where it is cut instead."""
+    """Return the width below which a column is removed, or *floor* if the column is truncated instead."""
     if column.free:
         return min(natural, _LEAST_FREE)
     return natural if column.leaves else floor
@@ -136,14 +140,16 @@ def _least(column: Column, natural: int, floor: int) -> int:
 def _folded(
     row: Sequence[_Styled], folded: Sequence[int], widths: Sequence[int], console: Console
 ) -> list[Sequence[_Styled]]:
-    """Return a row as several, the texts of the columns *folded* on as many lines as they need."""
-    parts = {at: [one.plain.rstrip() for one in Text(row[at][0]).wrap(console, widths[at])] for at in folded}
+    """Split a row into as many lines as the wrapped columns in *folded* need."""
+    parts = {
+        index: [line.plain.rstrip() for line in Text(row[index][0]).wrap(console, widths[index])] for index in folded
+    }
     lines: list[Sequence[_Styled]] = []
     for number in range(max(1, *map(len, parts.values()))):
         lines.append(
             [
-                ("".join(parts[at][number : number + 1]) if at in parts else "" if number else text, style)
-                for at, (text, style) in enumerate(row)
+                ("".join(parts[index][number : number + 1]) if index in parts else "" if number else text, style)
+                for index, (text, style) in enumerate(row)
             ]
         )
     return lines
@@ -155,7 +161,7 @@ class _Rows:
     rows: Sequence[Sequence[_Styled]]
     widths: Sequence[int]
     under: Mapping[int, Sequence[_Styled]]
-    """Lines of their own below a row, by its number."""
+    """Extra lines to print below a row, by row number."""
     room: int
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
@@ -175,17 +181,17 @@ class _Rows:
                 yield Segment.line()
 
     def _line(self, row: Sequence[_Styled], styles: dict[str, Style]) -> Iterator[Segment]:
-        left = self.room
-        shown = [at for at, width in enumerate(self.widths) if width]
-        last = max((at for at in shown if row[at][0]), default=-1)
-        for at in shown:
-            width = min(self.widths[at], left)
-            if at > last or width <= 0:
+        remaining = self.room
+        shown = [index for index, width in enumerate(self.widths) if width]
+        last = max((index for index in shown if row[index][0]), default=-1)
+        for index in shown:
+            width = min(self.widths[index], remaining)
+            if index > last or width <= 0:
                 break
-            text, style = row[at]
-            yield Segment(_set(text, width, right=self.columns[at].right, fill=at < last), styles.get(style))
-            left -= width + _GAP
-            if at < last and left > 0:
+            text, style = row[index]
+            yield Segment(_set(text, width, right=self.columns[index].right, fill=index < last), styles.get(style))
+            remaining -= width + _GAP
+            if index < last and remaining > 0:
                 yield Segment(" " * _GAP)
         yield Segment.line()
 

@@ -1,4 +1,4 @@
-"""Plans, runs and lists of runs."""
+"""Print plans, runs and lists of runs."""
 
 from __future__ import annotations
 
@@ -57,12 +57,12 @@ _METHODS = {
 WELL = frozenset({"done", "already"})
 FAILED = frozenset({"paused", "refused", "stuck"})
 _RANKS = {phase: rank for rank, phase in enumerate(("already", "done", "waiting", "paused", "refused", "stuck"))}
-"""The order of results where each item is a matter of its own: what failed stands last, next to the prompt."""
+"""The order of the results of independent steps. Failures come last, next to the shell prompt."""
 MANY = 20
-"""From more steps on, what has ended well is counted and not listed."""
+"""Above this number of steps, successful steps are counted instead of listed."""
 _REASONS_SHOWN = 5
 _CLOSED_SHOWN = 15
-"""Runs that are over in a list: the newest has to stay on the screen."""
+"""The number of closed runs in a list, limited so that the newest run stays on the screen."""
 _STATE_STYLE = {
     RunState.DONE: "good",
     RunState.UNDONE: "good",
@@ -83,7 +83,7 @@ def print_plan(report: PlanReport, console: Console) -> None:
     for number, step in enumerate(report.steps, 1):
         timeout = "" if many else f"  (timeout {duration(step.within)})"
         print_led(f"{number:>4}. ", "title", Text.assemble(step.title, (timeout, "unseen")), console)
-        # Of many steps the first one's commands stand for all.
+        # With many steps, only the first step's commands are shown, as an example.
         for nodes, command in _together(step.commands) if not many or number == 1 else ():
             print_led("      ", "", Text(f"{', '.join(nodes)}: {command}", "unseen"), console)
     for line in report.diff:
@@ -126,22 +126,22 @@ def _whose(report: PlanReport | RunReport) -> Text:
 
 
 def _aim(report: PlanReport | RunReport | RunRow) -> str:
-    """Return what it does; its task where nobody says."""
+    """Return the summary of a change, or the command's name if there is no summary."""
     return report.summary or report.procedure
 
 
 def _standing(report: PlanReport) -> Text:
-    """Return what a plan that would run does, and what speaks against it."""
-    warnings = sum(one.severity is not Severity.INFO for one in report.findings)
+    """Return the summary of a plan that can run, with its number of accepted risks and warnings."""
+    warnings = sum(finding.severity is not Severity.INFO for finding in report.findings)
     taken = len(report.accepted)
     parts = [count(taken, "accepted risk")] if taken else []
     parts += [count(warnings - taken, "warning")] if warnings > taken else []
-    against = (" and ".join(parts), "warn") if parts else ("all pre-checks passed", "good")
-    return Text.assemble(f"{_aim(report)}, ", against)
+    status = (" and ".join(parts), "warn") if parts else ("all pre-checks passed", "good")
+    return Text.assemble(f"{_aim(report)}, ", status)
 
 
 def _print_next(command: str, console: Console) -> None:
-    """Print what to type now: it is always the last line."""
+    """Print the suggested next command, which is always the last line."""
     if command:
         print_advice("next: ", command, console)
 
@@ -152,7 +152,7 @@ def _print_risks(risks: Sequence[TakenRisk], console: Console) -> None:
 
 
 def _together(commands: Sequence[str]) -> list[tuple[list[str], str]]:
-    """Return the commands in their order, what several nodes run one after another as one, with the nodes' names."""
+    """Return the commands in order, each with its nodes. Consecutive identical commands are merged."""
     found: list[tuple[list[str], str]] = []
     for line in commands:
         node, _, command = line.partition(": ")
@@ -189,37 +189,37 @@ def accept_flags(report: PlanReport) -> str:
 
 
 def print_moves(guests: Sequence[GuestMove], console: Console) -> None:
-    """Print where each guest goes and what it loses; below those that stay, why, and why no node takes them."""
-    going = [one for one in guests if one.target or one.how]
-    copied = any(one.copy_age is not None for one in going)
-    emptied = any(one.how for one in going)
+    """Print each guest's target and data loss. Then print why other guests stay, and why each node was rejected."""
+    moving = [guest for guest in guests if guest.target or guest.how]
+    from_replica = any(guest.copy_age is not None for guest in moving)
+    draining = any(guest.how for guest in moving)
     columns = [
         Column("GUEST", gives=2),
         Column("FROM", gives=1),
         Column("TO", gives=1),
-        Column("REPLICA AGE" if copied else "", right=True),
-        *((Column("METHOD"),) if emptied else (Column("DATA LOSS", right=True), Column("START"))),
+        Column("REPLICA AGE" if from_replica else "", right=True),
+        *((Column("METHOD"),) if draining else (Column("DATA LOSS", right=True), Column("START"))),
     ]
     rows: list[list[Cell]] = [
         [
-            f"{one.guest} {one.name}".rstrip(),
-            one.source,
-            one.target,
-            "" if one.copy_age is None else age(one.copy_age),
-            *((_method(one.how),) if emptied else (_lost(one), "yes" if one.starts else "no")),
+            f"{guest.guest} {guest.name}".rstrip(),
+            guest.source,
+            guest.target,
+            "" if guest.copy_age is None else age(guest.copy_age),
+            *((_method(guest.how),) if draining else (_lost(guest), "yes" if guest.starts else "no")),
         ]
-        for one in going
+        for guest in moving
     ]
     if rows:
         print_rows(columns, rows, console)
-    for one in going:
-        if one.why:
-            print_advice(f"{one.guest}: ", one.why, console)
-    for one in guests:
-        if not (one.target or one.how):
-            stays = f"stays on {one.source}" if one.source else "is not moved"
-            console.print(Text.assemble((f"{one.guest} {one.name}".rstrip() + f" {stays}: ", "bad"), one.why))
-            for other in one.rejected:
+    for guest in moving:
+        if guest.why:
+            print_advice(f"{guest.guest}: ", guest.why, console)
+    for guest in guests:
+        if not (guest.target or guest.how):
+            stays = f"stays on {guest.source}" if guest.source else "is not moved"
+            console.print(Text.assemble((f"{guest.guest} {guest.name}".rstrip() + f" {stays}: ", "bad"), guest.why))
+            for other in guest.rejected:
                 console.print(Text(f"      {other}", "unseen"))
 
 
@@ -285,13 +285,13 @@ def _print_steps(steps: Sequence[RunStep], console: Console) -> None:
     results = [phase_words(step.phase, check_only=step.check_only) for step in steps]
     width = max((len(word) for word, _ in results), default=0)
     for number, (step, (word, style)) in enumerate(zip(steps, results, strict=True), 1):
-        # Why it has failed stands below.
+        # The reason for a failure is printed further down.
         took = f", {step.why}" if step.phase in PASSED and step.why else ""
         print_led(f"{number:>4}. {word:<{width}}  ", style, Text(f"{step.title or step.id}{took}"), console)
 
 
 def _in_order(report: RunReport) -> Sequence[RunStep]:
-    """Return the steps: where each is a matter of its own, those that have failed worst stand last."""
+    """Return the steps to report. For a partly failed run, sort them so that the worst failures come last."""
     if report.state is not RunState.PARTLY:
         return report.steps
     return sorted(report.steps, key=lambda step: _RANKS.get(step.phase, _RANKS["waiting"]))
@@ -303,7 +303,7 @@ def phase_words(phase: str, *, check_only: bool = False) -> tuple[str, str]:
 
 
 def print_runs(report: RunListReport, console: Console) -> None:
-    """Print one line per run, newest first; of those that are over and have left nothing, only the newest."""
+    """Print one line per run, newest first. Older closed runs with nothing left to revert are omitted."""
     console.print(Text.assemble(("Cluster  ", "title"), report.cluster))
     if not report.runs:
         console.print(Text("No runs found.", "unseen"))
@@ -332,8 +332,8 @@ def print_runs(report: RunListReport, console: Console) -> None:
             console.print(Text(f"and {count(len(older), 'older closed run')}; --json shows all", "unseen"))
     for line in report.asides:
         print_advice("note: ", line, console, style="warn")
-    open_one = next((row.id for row in report.runs if row.state not in CLOSED), "")
-    _print_next(f"{PROGRAM} run.show {open_one}" if open_one else "", console)
+    open_run = next((row.id for row in report.runs if row.state not in CLOSED), "")
+    _print_next(f"{PROGRAM} run.show {open_run}" if open_run else "", console)
 
 
 def print_note(report: RunNoteReport, console: Console) -> None:

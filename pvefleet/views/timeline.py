@@ -70,10 +70,10 @@ def timeline_page(report: TimelineReport) -> str:
     """Return the timeline as an HTML page."""
     from pvefleet.views.page import page
 
-    run, whole = report.run, max(1, report.seconds)
+    run, total = report.run, max(1, report.seconds)
     quorum = {
         node.node: [
-            (min(spell.since, whole), min(after.since, whole) if after else whole, _style(spell, report), _label(spell))
+            (min(spell.since, total), min(after.since, total) if after else total, _style(spell, report), _label(spell))
             for spell, after in zip_longest(node.spells, node.spells[1:])
         ]
         for node in report.quorum
@@ -90,7 +90,7 @@ def timeline_page(report: TimelineReport) -> str:
         style=_RUN_STYLES.get(run.state, "warn"),
         accepted=[(risk.code, risk.subject, risk.reason) for risk in run.accepted],
         advice=[_parts(line) for line in (*run.notes, *run.next)],
-        whole=whole,
+        whole=total,
         steps=steps,
         quorum=quorum,
     )

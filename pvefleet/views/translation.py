@@ -1,4 +1,4 @@
-"""Texts in the operator's language. English is in the code, the others are in locale/, compiled by ``inv docs``."""
+"""Translate texts. English is in the code; other languages are in locale/ and are compiled by ``inv docs``."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Texts that are not ours, made fit for a terminal: the one place, for all that is printed but JSON.
+"""Sanitize untrusted text for a terminal. All output except JSON passes through this module.
 
-A message in a journal, a guest's description, the reason of a risk may hold anything: signs that clear the screen, set
-the window's title, turn the reading direction round, or begin a line of their own. Each is shown as a blank.
+A log message, a guest's description or the reason for a risk may contain control characters that clear the screen, set
+the window title, reverse the text direction or start a new line. Each such character is shown as a space.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 _LINE_ENDS = re.compile(r"\r\n?|\n")
 _SEVERAL_LINES = frozenset({"stdout", "stderr", "description"})
-"""Fields whose views take them apart at their line ends."""
+"""Fields that keep their newlines, because their views split them into lines."""
 _VERBATIM = _SEVERAL_LINES | {"lines", "diff", "argv", "command", "commands", "next_command", "fix", "confirmation"}
 """Fields with native output or with text to paste. Timestamps in them are not converted."""
 
@@ -30,8 +30,8 @@ def cleaned(value: T) -> T:
 
 
 def one_line(text: str) -> str:
-    """Return *text* on one line, with a blank for each sign that cannot be seen."""
-    return text if text.isprintable() else "".join(sign if sign.isprintable() else " " for sign in text)
+    """Return *text* on one line, with each unprintable character replaced by a space."""
+    return text if text.isprintable() else "".join(char if char.isprintable() else " " for char in text)
 
 
 def _lines(text: str) -> str:
@@ -43,15 +43,15 @@ def _cleaned(value: Any, *, verbatim: bool) -> Any:
     if kind is str:
         return one_line(value if verbatim else with_local_times(value))
     if kind in (tuple, list):
-        found = [_cleaned(item, verbatim=verbatim) for item in value]
-        return value if all(map(is_, value, found)) else kind(found)
+        items = [_cleaned(item, verbatim=verbatim) for item in value]
+        return value if all(map(is_, value, items)) else kind(items)
     if isinstance(value, Mapping):
         return {_cleaned(key, verbatim=True): _cleaned(item, verbatim=verbatim) for key, item in value.items()}
     changed = {}
     for name in field_names(kind):
         before = getattr(value, name)
         if type(before) is str and before.isprintable() and "Z" not in before:
-            # Almost all there is: it costs no call.
+            # Fast path for almost all fields, which saves a call.
             continue
         after = _lines(before) if name in _SEVERAL_LINES else _cleaned(before, verbatim=verbatim or name in _VERBATIM)
         if after is not before:
@@ -61,5 +61,5 @@ def _cleaned(value: Any, *, verbatim: bool) -> Any:
 
 @lru_cache(None)
 def field_names(kind: type) -> tuple[str, ...]:
-    """Return the fields of a record; none of anything else."""
-    return tuple(one.name for one in fields(kind)) if is_dataclass(kind) else ()
+    """Return the field names of a dataclass, or an empty tuple for any other type."""
+    return tuple(field.name for field in fields(kind)) if is_dataclass(kind) else ()

@@ -1,4 +1,4 @@
-"""Who has answered and who is waited for, in words that fit on a line."""
+"""The status line of a poll: which nodes have responded, and which are still awaited."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from math import ceil
 from pvefleet.core.formatting import duration
 
 _FEW = 8
-"""So many nodes are all told by their names."""
+"""Up to this number of nodes, all nodes are named."""
 _SOME = 2
-"""So many of those that are waited for, where there are more."""
+"""The number of awaited nodes that are named in a larger cluster."""
 
 
 def waiting_line(
@@ -23,26 +23,26 @@ def waiting_line(
     room: int,
     busy: Sequence[tuple[str, float]] = (),
 ) -> str:
-    """Return the line, in *room* columns; empty while nobody was asked.
+    """Return the status line, at most *room* columns wide. It is empty until a node has been contacted.
 
     Args:
-        asked: how many nodes were; some may neither have answered nor be waited for any more.
-        sought: nodes that may be down, and are looked for.
-        seconds: the time that has gone by.
+        asked: the number of nodes contacted, including nodes that have failed and are no longer awaited.
+        sought: nodes that may be down and are being probed.
+        seconds: the elapsed time.
         busy: awaited nodes that are busy, each with its extended timeout in seconds.
     """
     text, timeouts = "", dict(busy)
-    for named in (_FEW, _SOME, 0) if asked <= _FEW else (_SOME, 0):
+    for max_names in (_FEW, _SOME, 0) if asked <= _FEW else (_SOME, 0):
         parts = []
         if answered:
-            parts.append(f"{', '.join(answered) if named == _FEW else f'{len(answered)} of {asked}'} responded")
+            parts.append(f"{', '.join(answered) if max_names == _FEW else f'{len(answered)} of {asked}'} responded")
         if others := [name for name in awaited if name not in timeouts]:
-            parts.append(f"waiting for {_listed(others, named)}")
+            parts.append(f"waiting for {_listed(others, max_names)}")
         if timeouts:
             longest = duration(ceil(max(timeouts.values())))
-            parts.append(f"high load on {_listed(list(timeouts), named)}, waiting up to {longest}")
+            parts.append(f"high load on {_listed(list(timeouts), max_names)}, waiting up to {longest}")
         if sought and not awaited:
-            parts.append(f"probing {_listed(sought, named)} for signs of life")
+            parts.append(f"probing {_listed(sought, max_names)} for signs of life")
         text = "; ".join(parts)
         if text and seconds >= 1:
             text += f" ({duration(int(seconds))})"
@@ -52,7 +52,7 @@ def waiting_line(
 
 
 def _listed(names: Sequence[str], most: int) -> str:
-    """Return *most* of the names and how many there are besides; where that is one, its name is as short."""
+    """Return *most* names and the number of remaining names. A single remaining name is as short, so it is listed."""
     if len(names) <= most + 1:
         return ", ".join(names)
     return f"{', '.join(names[:most])} and {len(names) - most} more" if most else f"{len(names)} nodes"
