@@ -20,8 +20,13 @@ from pvefleet.facts.sources import Answers, Source
 # A pid file can outlive its process, and the number be another process's by then: what `-id` says decides.
 _PROCESSES = r"""
 set --
-for pid in $(cat /run/qemu-server/*.pid 2>/dev/null); do set -- "$@" "/proc/$pid/cmdline"; done
-grep -Hs . /run/qemu-server/*.pid
+for file in /run/qemu-server/*.pid; do
+  pid=
+  { read -r pid <"$file"; } 2>/dev/null
+  [ -n "$pid" ] || continue
+  echo "$file:$pid"
+  set -- "$@" "/proc/$pid/cmdline"
+done
 [ $# = 0 ] || grep -aHszxA1 --no-group-separator -e -id "$@" | tr '\0' '\n'
 grep -o '@/var/lib/lxc/[0-9]*/command$' /proc/net/unix
 [ $? -le 1 ]
@@ -30,10 +35,15 @@ NAMES = "guest-names"
 _NAMED = r"^(name|hostname): |^\["
 _READ_NAMES = rf"""
 cd /etc/pve/local/ || exit 3
-{guest_configs.CONFIGS}folders=$(ls) || exit 3
-found=$(for one in $folders; do case $one in qemu-server | lxc) configs "$one" || exit 3 ;; esac; done) || exit 3
+folders=$(ls) || exit 3
+found=
+for folder in $folders; do
+  case $folder in qemu-server | lxc) ;; *) continue ;; esac
+  files=$(ls "$folder") || exit 3
+  for file in $files; do case $file in *.conf) found="$found ./$folder/$file" ;; esac; done
+done
 [ -n "$found" ] || exit 0
-echo "$found"
+printf '%s\n' $found
 grep -HEs '{_NAMED}' -- $found || :
 """
 

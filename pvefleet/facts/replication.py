@@ -137,7 +137,7 @@ done
 
 # A process is looked up at once when its number has been read; one that has ended by then is no run any more.
 PROCESSES = f"""\
-grep -oE '"pid" *: *"?[0-9]+' {STATE} | grep -oE '[0-9]+$' | while read -r pid; do
+for pid in $(grep -oP '"pid" *: *"?\\K[0-9]+' {STATE}); do
   [ ! -r "/proc/$pid/stat" ] || sed -n '1s/^\\([0-9]*\\) (.*) /\\1 /p' "/proc/$pid/stat"
 done
 """
@@ -161,13 +161,17 @@ END {{ if (name != "") out() }}
 # Names alone come fast, also where there are tens of thousands. The list is known to be whole before any is picked.
 _HELD = """\
 list=$(zfs list -H -t snapshot -o name -s name) || exit
-printf '%s\\n' "$list" | grep -E '@__replicate_[0-9]+-[0-9]+_[0-9]+__$' || [ $? = 1 ]
+grep -E '@__replicate_[0-9]+-[0-9]+_[0-9]+__$' <<END || [ $? = 1 ]
+$list
+END
 """
 
 # What a guest's node has of it decides whether a copy is a second one or the last.
 _DISKS = """\
 list=$(zfs list -H -t filesystem,volume -o name) || exit
-printf '%s\\n' "$list" | grep -E '^[^/]+$|/(vm|base|subvol|basevol)-[0-9]+-[^/]*$' || [ $? = 1 ]
+grep -E '^[^/]+$|/(vm|base|subvol|basevol)-[0-9]+-[^/]*$' <<END || [ $? = 1 ]
+$list
+END
 """
 
 STORAGES = Source("replication-storages", _listed(_STORAGES, read_once(_STORAGES)), 3, needs_pmxcfs=True, quick=True)
