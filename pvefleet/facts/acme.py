@@ -1,4 +1,4 @@
-"""ACME: read from the files that Proxmox VE keeps, without the keys and passwords in them."""
+"""ACME configuration, read from Proxmox VE's files without the keys and passwords in them."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from pvefleet.facts.sources import Answers, Source
 
 PRODUCTION = "https://acme-v02.api.letsencrypt.org/directory"
 STAGING = "https://acme-staging-v02.api.letsencrypt.org/directory"
-"""Let's Encrypt's directory for trying: its certificates are not trusted, and its limits are generous."""
+"""Let's Encrypt's staging directory: its certificates are not trusted, and its rate limits are generous."""
 STANDALONE = "standalone"
-"""The plugin that is always there: the node answers on port 80 itself."""
+"""The built-in plugin, with which the node answers the challenge on port 80 itself."""
 
 
 @dataclass(frozen=True, slots=True)
 class Plugin:
-    """One way to prove a domain.
+    """An ACME plugin, which validates a domain.
 
     Attributes:
-        name: how domains name it.
+        name: the ID by which domains refer to the plugin.
         kind: ``dns`` or ``standalone``.
-        api: which provider's; empty without one.
+        api: the DNS provider's API; empty if there is none.
     """
 
     name: str
@@ -35,12 +35,12 @@ class Plugin:
 
 @dataclass(frozen=True, slots=True)
 class AcmeFacts:
-    """What a node knows of ACME.
+    """The ACME configuration of one node.
 
     Attributes:
-        settings: the node's own lines about ACME, as ``pvenode config set`` takes them.
-        accounts: name to the directory where it is registered.
-        ended: how the node's last order ended; empty where it has none.
+        settings: the ACME lines of the node's configuration, in the form that ``pvenode config set`` accepts.
+        accounts: the directory URL of each account, by account name.
+        ended: the status of the node's last certificate order; empty if there was none.
     """
 
     settings: Mapping[str, str] = field(default_factory=dict)
@@ -50,14 +50,14 @@ class AcmeFacts:
 
     @property
     def account(self) -> str:
-        """The account that the node orders with."""
+        """The account with which the node orders certificates."""
         return _values(self.settings.get("acme", "")).get("account", "default")
 
     @property
     def domains(self) -> Mapping[str, str]:
         """The domains that the node orders a certificate for, each with its plugin."""
         plain = _values(self.settings.get("acme", "")).get("domains", "")
-        found = dict.fromkeys((one for one in plain.split(";") if one), STANDALONE)
+        found = dict.fromkeys((domain for domain in plain.split(";") if domain), STANDALONE)
         for key, value in sorted(self.settings.items()):
             if key != "acme":
                 first, *more = value.split(",")
@@ -69,7 +69,7 @@ def _values(text: str) -> dict[str, str]:
     return dict(part.partition("=")[::2] for part in text.split(",") if "=" in part)
 
 
-# A deactivated account's file begins with an underscore.
+# The file name of a deactivated account begins with an underscore.
 _READ = r"""
 sed -n 's/^\(acme[a-z0-9]*: .*\)/setting \1/p' /etc/pve/local/config 2>/dev/null
 cd /etc/pve/priv/acme 2>/dev/null || exit 0
@@ -88,7 +88,7 @@ SOURCES = (
 
 
 def acme(answers: Answers) -> Seen[AcmeFacts]:
-    """Return what the node orders, with what, and how that ended the last time."""
+    """Return the node's ACME configuration and the status of its last order."""
     orders = answers.read("acme-orders", "/var/log/pve/tasks/index", _ended).value or ""
     return answers.read("acme", "/etc/pve/priv/acme", lambda text: _parse(text, orders))
 
@@ -100,17 +100,17 @@ def _ended(text: str) -> str:
 def _parse(text: str, ended: str) -> AcmeFacts:
     settings, accounts, plugins = {}, {}, [Plugin(STANDALONE, STANDALONE)]
     for line in text.splitlines():
-        what, _, rest = line.partition(" ")
+        label, _, rest = line.partition(" ")
         first, _, more = rest.partition(" ")
-        if what == "setting":
+        if label == "setting":
             settings[first.rstrip(":")] = more
-        elif what == "account":
+        elif label == "account":
             accounts[first] = more
-        elif what == "plugin" and more != STANDALONE:
+        elif label == "plugin" and more != STANDALONE:
             plugins.append(Plugin(more, first))
-        elif what == "api" and len(plugins) > 1:
+        elif label == "api" and len(plugins) > 1:
             plugins[-1] = Plugin(plugins[-1].name, plugins[-1].kind, rest)
-        elif what != "plugin":
+        elif label != "plugin":
             raise ParseError("acme", "unexpected line", excerpt=line)
     return AcmeFacts(settings, accounts, tuple(plugins), ended)
 

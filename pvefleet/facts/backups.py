@@ -1,4 +1,4 @@
-"""BACKUPS: the guests' backups that a node can restore, by vzdump's and Proxmox Backup Server's own names for them."""
+"""The guest backups that a node can restore, under the names that vzdump and Proxmox Backup Server give them."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ class Backup:
     """One backup.
 
     Attributes:
-        volid: what ``qmrestore`` and ``pct restore`` take.
-        taken: when it was begun, in seconds since the epoch. vzdump names its files by the node's own time zone: that
-            of today is taken, so one from before a change of the clocks is off by an hour.
+        volid: the volume ID to pass to ``qmrestore`` or ``pct restore``.
+        taken: the start time, in seconds since the epoch. vzdump names its files in the node's local time. The current
+            UTC offset is assumed, so a backup from before a daylight saving change is off by an hour.
         size: in bytes.
     """
 
@@ -31,7 +31,7 @@ class Backup:
 
 @dataclass(frozen=True, slots=True)
 class Backups:
-    """What a node finds, and the storages for backups that did not answer."""
+    """The backups that a node found, and the backup storages that could not be listed."""
 
     found: tuple[Backup, ...]
     unread: tuple[str, ...]
@@ -57,7 +57,7 @@ _SERVER = re.compile(r":backup/(?:vm|ct)/(\d+)/(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ)
 
 
 def backups(answers: Answers) -> Seen[Backups]:
-    """Return what a node's storages hold. An archive that somebody has renamed has no date, and is left out."""
+    """Return the backups on a node's storages. A renamed archive has no date and is omitted."""
     return answers.read(_NAME, "pvesm list", _parse)
 
 

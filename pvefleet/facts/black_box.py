@@ -1,4 +1,4 @@
-"""BLACK_BOX: the agent on a node, and what it has kept of nodes that cannot speak for themselves now."""
+"""The agent on a node, and its black box's records of nodes that cannot be read now."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ from pvefleet.facts.sources import Answers, Source
 FOLDER = "/var/lib/pvefleet/agent"
 PEERS = f"{FOLDER}/peers.json"
 LAST_SEEN = f"{FOLDER}/last-seen"
-"""For each node the last look at the cluster in which it was well read, ``NAME.zip``, and the gist, ``NAME.json``."""
+"""Holds, for each node, the last poll that read it successfully (``NAME.zip``) and a summary (``NAME.json``)."""
 UNIT = "pvefleet-blackbox"
 KEY_MARK = "pvefleet-agent:"
-"""With a node's name, the comment of its root's key: by that the agent tells its own lines from an operator's."""
+"""Prefixes the node name in the comment of root's key, so that the agent can tell its lines from an operator's."""
 _FORMAT = 1
 
 
 @dataclass(frozen=True, slots=True)
 class Agent:
-    """An installed agent, and the seconds since its black box was written; since its installation before the first."""
+    """An installed agent. *age* is the seconds since the last black box write or, before that, since installation."""
 
     version: str
     age: float
@@ -32,7 +32,7 @@ class Agent:
 
 @dataclass(frozen=True, slots=True)
 class LastCopy:
-    """A replication job, and the moment that its copy is of, in seconds since the epoch; 0 where none is known."""
+    """A replication job and the time of its replica, in seconds since the epoch; 0 if the time is unknown."""
 
     job: str
     target: str
@@ -41,7 +41,7 @@ class LastCopy:
 
 @dataclass(frozen=True, slots=True)
 class LastGuest:
-    """A guest as its node last told of it."""
+    """A guest as its node last reported it."""
 
     vmid: int
     name: str
@@ -51,7 +51,13 @@ class LastGuest:
 
 @dataclass(frozen=True, slots=True)
 class LastSeen:
-    """A node, by its name in the cluster, as it was *at* so many seconds since the epoch, in which cluster."""
+    """The last known state of a node.
+
+    Attributes:
+        node: the node's name in the cluster.
+        at: when the node was read, in seconds since the epoch.
+        fingerprint: identifies the cluster that the node was in.
+    """
 
     node: str
     at: float
@@ -60,7 +66,7 @@ class LastSeen:
 
     @property
     def line(self) -> str:
-        """As a black box keeps it."""
+        """The JSON line that the black box stores."""
         return json.dumps({"format": _FORMAT, **asdict(self)}) + "\n"
 
 
@@ -73,13 +79,13 @@ SOURCES = (Source("agent", _AGENT, 2, quick=True),)
 
 
 def last_seen_source(names: Sequence[str]) -> Source:
-    """Return what reads the gist of these nodes: for a second look, as it is not small and seldom needed."""
+    """Return a source for the summaries of these nodes. It is large and rarely needed, so a follow-up poll runs it."""
     files = shlex.join(f"{LAST_SEEN}/{name}.json" for name in names)
     return Source("last-seen", f'for file in {files}; do [ ! -e "$file" ] || cat "$file"; done', 2)
 
 
 def agent(answers: Answers) -> Agent | None:
-    """Return the node's agent; None where none was seen."""
+    """Return the node's agent, or None if none was found."""
 
     def parse(text: str) -> Agent | None:
         version, _, written = text.strip().partition(" ")
@@ -89,7 +95,7 @@ def agent(answers: Answers) -> Agent | None:
 
 
 def last_seen(answers: Answers) -> Seen[tuple[LastSeen, ...]] | None:
-    """Return what the node's black box has of others; None where it was not asked."""
+    """Return the black box's records of other nodes, or None if they were not requested."""
     if "last-seen" not in answers.by_name:
         return None
     return answers.read("last-seen", LAST_SEEN, lambda text: tuple(map(_gist, text.splitlines())))
@@ -97,19 +103,19 @@ def last_seen(answers: Answers) -> Seen[tuple[LastSeen, ...]] | None:
 
 def _gist(line: str) -> LastSeen:
     try:
-        kept = json.loads(line)
-        if kept["format"] != _FORMAT:
-            raise ParseError("last-seen", f"the record was written by a newer pvefleet (format {kept['format']})")
+        record = json.loads(line)
+        if record["format"] != _FORMAT:
+            raise ParseError("last-seen", f"the record was written by a newer pvefleet (format {record['format']})")
         guests = tuple(
             LastGuest(
-                int(one["vmid"]),
-                str(one["name"]),
-                str(one["state"]),
-                tuple(LastCopy(str(copy["job"]), str(copy["target"]), int(copy["of"])) for copy in one["copies"]),
+                int(guest["vmid"]),
+                str(guest["name"]),
+                str(guest["state"]),
+                tuple(LastCopy(str(copy["job"]), str(copy["target"]), int(copy["of"])) for copy in guest["copies"]),
             )
-            for one in kept["guests"]
+            for guest in record["guests"]
         )
-        return LastSeen(str(kept["node"]), float(kept["at"]), str(kept["fingerprint"]), guests)
+        return LastSeen(str(record["node"]), float(record["at"]), str(record["fingerprint"]), guests)
     except (json.JSONDecodeError, KeyError, TypeError, RecursionError) as error:
         raise ParseError("last-seen", "the record is corrupt", excerpt=line[:80]) from error
 

@@ -1,7 +1,7 @@
-"""CEPH and CEPH_STOP: what Ceph says of itself, and whether it can do without a node's OSDs and monitors.
+"""Ceph's status, and whether a node's OSDs and monitors can be stopped.
 
-Only nodes that run OSDs or monitors are asked, so a cluster without Ceph pays nothing. ``ceph`` waits for monitors for
-ever: each command has a limit, and all of them wait side by side.
+Only nodes that run OSDs or monitors query Ceph, so a cluster without Ceph pays nothing. ``ceph`` waits for monitors
+forever, so each command has a timeout and all commands run in parallel.
 """
 
 from __future__ import annotations
@@ -18,20 +18,20 @@ from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 NOOUT_KEY = "pvefleet/noout"
-"""Ceph keeps under this key who of us has set ``noout``: the flag itself does not say whose it is."""
+"""The config-key that records which of our runs set ``noout``. The flag itself has no owner."""
 
 _SECONDS = 10.0
 _BUSY = 16
-"""EBUSY: Ceph's no."""
+"""EBUSY: Ceph refuses."""
 _UNKNOWN = 11
-"""EAGAIN: it cannot tell now."""
+"""EAGAIN: Ceph cannot decide now."""
 _NO_KEY = 2
 """ENOENT."""
 
 
 @dataclass(frozen=True, slots=True)
 class CephDaemons:
-    """The OSDs and monitors of one node, by the names that Ceph has for them."""
+    """The OSDs and monitors of one node, by their Ceph IDs."""
 
     osds: tuple[int, ...]
     monitors: tuple[str, ...]
@@ -39,10 +39,10 @@ class CephDaemons:
 
 @dataclass(frozen=True, slots=True)
 class CephFacts:
-    """What one node says of Ceph. Only where it runs a monitor is it asked about the whole.
+    """What one node reports about Ceph. Only nodes with a monitor query the cluster-wide state.
 
     Attributes:
-        noout_by: which change of ours has set ``noout``; empty where none has.
+        noout_by: the run that has set ``noout``; empty if no run has.
     """
 
     daemons: Seen[CephDaemons]
@@ -53,18 +53,18 @@ class CephFacts:
 
 @dataclass(frozen=True, slots=True)
 class CephStop:
-    """Ceph's answers on whether it can do without the node's daemons.
+    """Ceph's answers on whether the node's daemons can be stopped.
 
     Attributes:
-        osds: None where it has no OSD.
-        monitors: why its monitors have to stay, or an empty text; None where it has none.
+        osds: None if the node has no OSD.
+        monitors: why the monitors must keep running, or empty if they can be stopped; None if the node has no monitor.
     """
 
     osds: Seen[OkToStop] | None
     monitors: Seen[str] | None
 
 
-# An OSD or monitor that was removed may have left its directory, and nothing in it.
+# A removed OSD or monitor may leave an empty directory behind.
 _DAEMONS = """cd /var/lib/ceph 2>/dev/null || exit 0
 for one in osd/*/whoami mon/*/store.db; do
   [ ! -e "$one" ] || { name=${one%/*}; echo "${one%%/*} ${name#*-}"; }
@@ -72,7 +72,7 @@ done"""
 
 
 def _asked(mark: str, command: str) -> str:
-    """Return shell text that runs *command* where the node has such daemons: by then ``$@`` are their names."""
+    """Return shell text that runs *command* if the node has daemons matching *mark*, with their IDs in ``$@``."""
     return f"""for one in /var/lib/ceph/{mark}; do
   [ -e "$one" ] || exit 0
   one=${{one%/*}} one=${{one##*/}}
@@ -97,12 +97,12 @@ STOP_SOURCES = (
 
 
 def ceph(answers: Answers) -> CephFacts:
-    """Return what the node says of Ceph."""
-    here = _daemons(answers)
-    if here.value and not here.value.monitors:
-        return CephFacts(here)
+    """Return what the node reports about Ceph."""
+    daemons = _daemons(answers)
+    if daemons.value and not daemons.value.monitors:
+        return CephFacts(daemons)
     return CephFacts(
-        daemons=here,
+        daemons=daemons,
         status=answers.read("ceph-status", "ceph status", ceph_status.read),
         osds=answers.read("ceph-osds", "ceph osd dump", ceph_osd_dump.read),
         noout_by=_noout_by(answers),
@@ -110,21 +110,21 @@ def ceph(answers: Answers) -> CephFacts:
 
 
 def _noout_by(answers: Answers) -> Seen[str]:
-    asked = answers.by_name.get("ceph-noout")
+    answer = answers.by_name.get("ceph-noout")
     command = f"ceph config-key get {NOOUT_KEY}"
-    if asked and asked.exit == _NO_KEY and b"ENOENT" in asked.stderr:
+    if answer and answer.exit == _NO_KEY and b"ENOENT" in answer.stderr:
         return Seen(command, "")
     return answers.read("ceph-noout", command, str.strip)
 
 
 def ceph_stop(answers: Answers) -> CephStop:
-    """Return whether Ceph can do without the node's daemons."""
-    here, refused = _daemons(answers).value, (0, _BUSY, _UNKNOWN)
+    """Return whether the node's Ceph daemons can be stopped."""
+    daemons, refused = _daemons(answers).value, (0, _BUSY, _UNKNOWN)
     osds = answers.read("ceph-stop-osds", "ceph osd ok-to-stop", ceph_osd_ok_to_stop.read, exits=refused)
     monitors = answers.read("ceph-stop-monitors", "ceph mon ok-to-stop", _refusal, exits=refused)
     return CephStop(
-        osds=osds if here is None or here.osds else None,
-        monitors=monitors if here is None or here.monitors else None,
+        osds=osds if daemons is None or daemons.osds else None,
+        monitors=monitors if daemons is None or daemons.monitors else None,
     )
 
 
@@ -146,16 +146,16 @@ def _parse_daemons(text: str) -> CephDaemons:
 
 
 def _refusal(text: str) -> str:
-    """Return why the monitors have to stay, or an empty text.
+    """Return why the monitors must keep running, or an empty string if they can be stopped.
 
-    A yes is told by its words: of a monitor that is unknown, Ceph says just that, and exits 0.
+    Approval is recognized by its text, because Ceph also exits 0 when it only reports that a monitor is unknown.
     """
-    said = text.strip()
-    if "quorum should be preserved" in said:
+    output = text.strip()
+    if "quorum should be preserved" in output:
         return ""
-    if "not enough monitors" in said:
-        return said.rpartition("\n")[2].removeprefix("Error EBUSY: ")
-    raise ParseError("ceph mon ok-to-stop", "unrecognized result", excerpt=said[:80])
+    if "not enough monitors" in output:
+        return output.rpartition("\n")[2].removeprefix("Error EBUSY: ")
+    raise ParseError("ceph mon ok-to-stop", "unrecognized result", excerpt=output[:80])
 
 
 CEPH = ParsedSection("ceph", SOURCES, ceph)

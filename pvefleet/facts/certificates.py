@@ -1,4 +1,4 @@
-"""CERTIFICATES: the files in /etc/pve by the node's own openssl, and what its pveproxy serves, asked on the node."""
+"""The certificates in /etc/pve and the one that pveproxy serves, both read on the node with its own openssl."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from pvefleet.facts.sources import Answers, Source
 AUTHORITY = "/etc/pve/pve-root-ca.pem"
 NODE = "/etc/pve/local/pve-ssl.pem"
 CUSTOM = "/etc/pve/local/pveproxy-ssl.pem"
-"""Somebody's own certificate, or one of an ACME authority: pveproxy serves it in place of the node's."""
+"""A custom or ACME certificate. If it exists, pveproxy serves it instead of the node certificate."""
 
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """One certificate; of a missing one nothing but its path. Subject and issuer are as RFC 2253 writes them.
+    """One certificate; a missing certificate has only a path. Subject and issuer are in RFC 2253 format.
 
     Attributes:
-        path: where it is, or should be; empty for one that was served.
-        ends: the end of its validity, seconds since the epoch.
-        fingerprint: SHA-256, as ``pvecm add --fingerprint`` takes it.
-        names: the names and addresses that it is valid for.
+        path: the file, whether or not it exists; empty for a served certificate.
+        ends: the expiry time, in seconds since the epoch.
+        fingerprint: SHA-256, in the form that ``pvecm add --fingerprint`` accepts.
+        names: the DNS names and IP addresses for which the certificate is valid.
     """
 
     path: str
@@ -38,19 +38,26 @@ class Certificate:
 
 @dataclass(frozen=True, slots=True)
 class CertificateFacts:
-    """One node's certificates: in files, served on the API's port; and has the cluster's authority signed its own?"""
+    """A node's certificate files, the certificate on its API port, and whether the cluster CA signed the node's."""
 
     files: Seen[tuple[Certificate, ...]]
     served: Seen[Certificate]
     signed: Seen[bool]
 
     def file(self, path: str) -> Certificate | None:
-        """Return the certificate at *path*; None where it is missing or was not read."""
-        return next((one for one in self.files.value or () if one.path == path and one.ends is not None), None)
+        """Return the certificate at *path*, or None if it is missing or was not read."""
+        return next(
+            (
+                certificate
+                for certificate in self.files.value or ()
+                if certificate.path == path and certificate.ends is not None
+            ),
+            None,
+        )
 
     @property
     def meant(self) -> Certificate | None:
-        """The certificate that pveproxy is to serve."""
+        """The certificate that pveproxy should serve."""
         return self.file(CUSTOM) or self.file(NODE)
 
 
@@ -58,14 +65,14 @@ _SHOW = "openssl x509 -noout -subject -issuer -enddate -fingerprint -sha256 -ext
 _NAMES = ("DNS:", "IP Address:")
 
 
-# pveproxy has a certificate of its own only where somebody gave it one.
+# The custom certificate is optional, so its absence is not reported.
 _READ = f"""
 for f in {CUSTOM} {NODE} {AUTHORITY}; do
   if [ -e "$f" ]; then echo "file=$f"; {_SHOW} -in "$f" || exit
   elif [ "$f" != {CUSTOM} ]; then echo "missing=$f"; fi
 done
 """
-# pveproxy listens everywhere, unless it was told one address.
+# pveproxy listens on all addresses unless LISTEN_IP is set.
 _ASK_PVEPROXY = rf"""
 at=$(sed -n 's/^LISTEN_IP=["'\'']\{{0,1\}}\([0-9A-Fa-f.:]*\).*/\1/p' /etc/default/pveproxy 2>/dev/null)
 case $at in "" | 0.0.0.0 | ::) at=127.0.0.1 ;; *:*) at="[$at]" ;; esac
@@ -108,18 +115,18 @@ def _files(text: str) -> tuple[Certificate, ...]:
 
 def _certificate(path: str, lines: list[str]) -> Certificate:
     values = dict(line.partition("=")[::2] for line in lines)
-    said = {key.rpartition(" ")[2].lower(): value.strip() for key, value in values.items()}
-    lacking = [key for key in ("subject", "issuer", "notafter", "fingerprint") if key not in said]
+    properties = {key.rpartition(" ")[2].lower(): value.strip() for key, value in values.items()}
+    lacking = [key for key in ("subject", "issuer", "notafter", "fingerprint") if key not in properties]
     if lacking:
         reason = f"missing {', '.join(lacking)} in {path or 'the served certificate'}"
         raise ParseError("openssl x509", reason, "\n".join(lines))
     try:
-        ends = timegm(strptime(said["notafter"], "%b %d %H:%M:%S %Y GMT"))
+        ends = timegm(strptime(properties["notafter"], "%b %d %H:%M:%S %Y GMT"))
     except ValueError:
-        raise ParseError("openssl x509", "invalid expiry date", excerpt=said["notafter"]) from None
+        raise ParseError("openssl x509", "invalid expiry date", excerpt=properties["notafter"]) from None
     listed = [name.strip() for line in lines if line.strip().startswith(_NAMES) for name in line.split(",")]
     names = tuple(name.partition(":")[2] for name in listed)
-    return Certificate(path, said["subject"], float(ends), said["issuer"], said["fingerprint"], names)
+    return Certificate(path, properties["subject"], float(ends), properties["issuer"], properties["fingerprint"], names)
 
 
 def _signed(text: str) -> bool:

@@ -1,4 +1,4 @@
-"""The facts of a whole cluster: one script per node, one round trip each, all nodes side by side."""
+"""Poll a cluster: run one script on all nodes in parallel, one round trip each, and parse the answers into facts."""
 
 from __future__ import annotations
 
@@ -42,14 +42,17 @@ from pvefleet.facts.sources import (
 )
 
 _READ_ANYWAY = frozenset({guests.NAMES, guest_marks.NAME})
-"""What GUEST_CONFIGS tells as well: see :func:`pvefleet.facts.guest_configs.own`."""
+"""Sources that GUEST_CONFIGS makes redundant; see :func:`pvefleet.facts.guest_configs.own`."""
 _MAX_START_SECONDS = 10
 """A busy node gets one extra second per unit of slowdown, up to this, to start the sources and send the answers."""
 
 
 @dataclass(frozen=True, slots=True)
 class FactsScript:
-    """The one script that reads some sections. Its limit is longer than any source's: a stuck one costs only itself."""
+    """The script that reads a set of sections.
+
+    Its timeout, *seconds*, is longer than that of any source, so a hung source does not cost the other answers.
+    """
 
     sections: frozenset[Section]
     script: str
@@ -71,24 +74,27 @@ def facts_script(
 
 
 def question(*sections: Section) -> FactsScript:
-    """Return the question for *sections* and, unless they do without or have QUORUM in its place, BASE."""
+    """Return the script for *sections* and BASE.
+
+    BASE is omitted if QUORUM replaces it, or if only GUEST_MARKS is requested, with or without TASKS.
+    """
     light = GUEST_MARKS in sections and {GUEST_MARKS, TASKS}.issuperset(sections)
     wanted = frozenset(sections if light or QUORUM in sections else (BASE, *sections))
     # The base section comes first, so that another section can replace one of its sources with a longer version.
     ordered = sorted(wanted, key=lambda section: (section is not BASE, section is not QUORUM, section.name))
-    every = [source for section in ordered for source in section.sources]
+    candidates = [source for section in ordered for source in section.sources]
     if GUEST_CONFIGS in wanted:
-        every = [source for source in every if source.name not in _READ_ANYWAY]
+        candidates = [source for source in candidates if source.name not in _READ_ANYWAY]
     if {GUEST_CONFIGS, QUORUM} <= wanted:
-        # Who needs no more than quorum changes guests, and does not compare what each node has of the others.
-        every.append(guest_configs.ONCE)
-    sources = list({source.name: source for source in every}.values())
+        # Callers that request QUORUM change guests, and do not compare the nodes' copies of the configurations.
+        candidates.append(guest_configs.ONCE)
+    sources = list({source.name: source for source in candidates}.values())
     return facts_script(sources, sections=wanted)
 
 
 @dataclass(frozen=True, slots=True)
 class NodeReading:
-    """One node's answers, with our own clock around them in seconds since the epoch."""
+    """One node's answers, with the local times of sending and receiving in seconds since the epoch."""
 
     answers: Answers
     sent: float
@@ -96,7 +102,7 @@ class NodeReading:
 
 
 FanOut = Callable[[Callable[[Node], NodeReading]], Sequence[Outcome[NodeReading]]]
-"""Does some work on many nodes side by side, and returns the outcomes in the order of the nodes."""
+"""Runs a function on many nodes in parallel, and returns the outcomes in node order."""
 
 
 OnBusy = Callable[[str, float], None]
@@ -112,7 +118,7 @@ def read_node(
     slow_node_seconds: float = SLOW_NODE_SECONDS,
     on_busy: OnBusy = lambda _name, _seconds: None,
 ) -> NodeReading:
-    """Run the facts script on *node*. The *nonce* frames the answers: random text, which no file holds by chance.
+    """Run the facts script on *node*. *nonce* frames the answers; it must be random so that no file contains it.
 
     A busy node reports only its load, and then gets the same sources with longer timeouts. So does a node that became
     busy while a source timed out. A single script could not do this: it would need the longest timeout on every node,
@@ -150,17 +156,17 @@ def _run(node: Node, text: str, seconds: float, nonce: str, clock: Callable[[], 
     try:
         return NodeReading(decode(result.stdout, nonce), sent, received)
     except BrokenOff as broken:
-        said = result.error_text.strip().splitlines()
-        why = said[-1] if said else f"the script exited with status {result.exit}"
-        raise OutcomeUnknown(node.name, f"{node.name}: {broken} ({why})") from broken
+        error_lines = result.error_text.strip().splitlines()
+        reason = error_lines[-1] if error_lines else f"the script exited with status {result.exit}"
+        raise OutcomeUnknown(node.name, f"{node.name}: {broken} ({reason})") from broken
 
 
 @dataclass(frozen=True, slots=True)
 class RawFacts:
-    """Everything that one look at a cluster brought home, undigested: what a recording keeps.
+    """The unparsed result of one poll, as a recording stores it.
 
-    Fields that :class:`ClusterFacts` has, too, mean the same there. *nodes* has each one's names, in hosts.toml and in
-    the cluster; *outcomes* is in their order.
+    Fields shared with :class:`ClusterFacts` have the same meaning. *nodes* holds each node's name in hosts.toml and its
+    name in the cluster; *outcomes* is in the same order.
     """
 
     cluster: str
@@ -187,7 +193,7 @@ def look_at(
     slow_node_seconds: float = SLOW_NODE_SECONDS,
     on_busy: OnBusy = lambda _name, _seconds: None,
 ) -> RawFacts:
-    """Read every node and return what they said, errors included; *entries* are in the order of the fan-out's nodes."""
+    """Poll every node and return the raw answers and errors. *entries* must be in the order of *fan_out*'s nodes."""
     outcomes = fan_out(
         partial(read_node, asked=asked, nonce=nonce, clock=clock, slow_node_seconds=slow_node_seconds, on_busy=on_busy)
     )
@@ -196,7 +202,7 @@ def look_at(
 
 
 def assemble(look: RawFacts) -> ClusterFacts:
-    """Return the facts that a look amounts to: every answer parsed, every problem named."""
+    """Parse the answers of a poll into facts. A source without a value gets a problem that says why."""
     alike = Alike()
     nodes = tuple(
         _facts(name, pve_name, look.sections, outcome, alike)

@@ -1,4 +1,4 @@
-"""What is true now, as far as anybody saw it: one record per node, each value with its source or its problem."""
+"""The facts of a cluster: one record per node, in which each value comes with its source or its problem."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class ConfFile:
 
 @dataclass(frozen=True, slots=True)
 class LocalGuest:
-    """One guest whose configuration a node has, ``running`` or ``stopped``; its name may be empty."""
+    """A guest that a node owns. *status* is ``running`` or ``stopped``; *name* may be empty."""
 
     vmid: int
     name: str
@@ -75,7 +75,7 @@ class LocalGuest:
 
 @dataclass(frozen=True, slots=True)
 class LocalGuests:
-    """The guests whose configuration one node has, by number."""
+    """The guests that one node owns, sorted by VMID."""
 
     vms: tuple[LocalGuest, ...]
     containers: tuple[LocalGuest, ...]
@@ -83,13 +83,13 @@ class LocalGuests:
 
 @dataclass(frozen=True, slots=True)
 class GuestProcesses:
-    """Numbers of the guests that run on one node, whoever has their configuration."""
+    """The VMIDs of the guests that run on one node, whichever node owns their configuration."""
 
     vms: frozenset[int]
     containers: frozenset[int]
 
     def of(self, kind: str) -> frozenset[int]:
-        """Return those of a type, ``qemu`` or ``lxc``."""
+        """Return the VMIDs of type *kind*, which is ``qemu`` or ``lxc``."""
         return self.vms if kind == "qemu" else self.containers
 
 
@@ -133,23 +133,23 @@ class NodeFacts(Composite):
     conf_running_file: Seen[ConfFile]
     """``/etc/corosync/corosync.conf``: what corosync reads at its next start or reload."""
     conf_cluster_file: Seen[ConfFile]
-    """``/etc/pve/corosync.conf``: the file of record."""
+    """``/etc/pve/corosync.conf``: the authoritative copy."""
     pmxcfs: Seen[Pmxcfs]
     members: Seen[Members]
     guests_owned: Seen[VmList]
     folders: Seen[tuple[str, ...]] | None = None
-    """Whose directories there are in ``/etc/pve/nodes``."""
+    """The names of the directories in ``/etc/pve/nodes``."""
     reach: Seen[Reachability] | None = None
-    """What corosync reaches of the others, with the links' MTU."""
+    """The nodes that corosync can reach, with the MTU of each link."""
     qdevice: Seen[QdeviceStatus] | None = None
-    """The node's QDevice; None where its corosync.conf has none."""
+    """The node's QDevice; None if its corosync.conf has none."""
     agent: Agent | None = None
     agent_lookup: Seen[str] | None = None
     """The source of *agent*. If it has a problem, it is unknown whether the node has the agent."""
     host_key_known: Seen[bool] | None = None
-    """Do the others know the machine by a host key that it has?"""
+    """Whether the other nodes know one of this node's host keys."""
     fingerprint: ClusterFingerprint = UNSAID
-    """Which cluster it is in."""
+    """Identifies the cluster that the node is in."""
     load: Load | None = None
     """The highest load that was sampled during the poll; None if it is unknown, as in an older recording."""
     sections: frozenset[Section] = frozenset()
@@ -230,16 +230,16 @@ class NodeFacts(Composite):
 
 @dataclass(frozen=True, slots=True)
 class ClusterFacts:
-    """Every node of one cluster, in the order of hosts.toml.
+    """The facts of every node of one cluster, in the order of hosts.toml.
 
     Attributes:
-        cluster: its name in hosts.toml; empty for a node that looks at itself.
-        taken_at: when, as UTC ISO 8601 text.
-        clock_limit: seconds by which a node's clock may differ from ours.
-        here: the node that is looking at itself alone, or empty for a look from outside.
-        proofs: what is proven of the nodes that are away; only where the EVIDENCE section was asked for.
-        logins: whether a new login works now, node by node, and why not; only where that was asked for.
-        qnetd: the QNetd server and each node's side of it; only where the QNETD section was asked for.
+        cluster: the cluster's name in hosts.toml; empty if a node polls only itself.
+        taken_at: the time of the poll, as UTC ISO 8601 text.
+        clock_limit: seconds by which a node's clock may differ from the local clock.
+        here: the name of the node that polls only itself; empty for a poll from outside.
+        proofs: the evidence about offline nodes; only if EVIDENCE was requested.
+        logins: for each node with a requested login test, its name and why the login failed (empty on success).
+        qnetd: the QNetd server and each node's view of it; only if QNETD was requested.
     """
 
     cluster: str
@@ -255,13 +255,13 @@ class ClusterFacts:
 
     @property
     def responding_nodes(self) -> tuple[NodeFacts, ...]:
-        """The nodes that answered."""
+        """The nodes that responded to the poll."""
         return tuple(node for node in self.nodes if node.responded)
 
     @property
     def fingerprint(self) -> ClusterFingerprint:
-        """Which cluster it is, by most of its nodes; where they are at odds, by those that have quorum."""
+        """The cluster's identity according to most nodes. If the nodes disagree, quorate nodes take precedence."""
         quorate_first = sorted(
-            self.responding_nodes, key=lambda one: not (one.quorum.value and one.quorum.value.quorate)
+            self.responding_nodes, key=lambda node: not (node.quorum.value and node.quorum.value.quorate)
         )
         return of_nodes([node.fingerprint for node in quorate_first])

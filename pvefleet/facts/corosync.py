@@ -1,4 +1,4 @@
-"""BASE, COROSYNC, COROSYNC_START: what corosync's tools and files say, and whether it would start again."""
+"""The output of corosync's tools, its configuration files, and whether it could restart."""
 
 from __future__ import annotations
 
@@ -31,19 +31,19 @@ from pvefleet.facts.sources import Answers, Source, read_once, scaled
 
 @dataclass(frozen=True, slots=True)
 class CorosyncFacts:
-    """The daemon: the kernel's start tick of its process, by which one start is told from the next."""
+    """The start time of the corosync process in clock ticks since boot, which changes with every restart."""
 
     started: Seen[int]
 
 
 @dataclass(frozen=True, slots=True)
 class CorosyncStart:
-    """What decides whether corosync would start again.
+    """The facts that decide whether corosync could restart.
 
     Attributes:
         authkey: SHA-256 of ``/etc/corosync/authkey``, in hex.
-        room: bytes left where corosync and pmxcfs keep their files; the least of them.
-        shared: bytes left in ``/dev/shm``, through which everybody talks to corosync.
+        room: free bytes on the fullest file system on which corosync and pmxcfs keep their files.
+        shared: free bytes in ``/dev/shm``, through which all clients talk to corosync.
     """
 
     conf_test: Seen[ConfigTest]
@@ -53,13 +53,13 @@ class CorosyncStart:
 
 
 _NO_DEVICE = 97
-"""How the fragment says that no QDevice is configured; the tool itself exits 0, 1 or 3."""
+"""The source's exit status if no QDevice is configured; the tool itself exits 0, 1 or 3."""
 
 _STATE = ("config.", "runtime.config.", "runtime.members.", "runtime.votequorum.", "totem.")
 _SETTINGS = ("logging.", "nodelist.", "quorum.")
-"""Parts of corosync's map. It is asked for every key by itself, twice, and 16 nodes' nodelist has a hundred."""
+"""Prefixes of cmap keys. corosync-cmapctl makes two requests per key, and a nodelist of 16 nodes has a hundred keys."""
 
-# Field 22 of stat is the 20th after the command's name, which may hold blanks. The file may name a dead daemon.
+# Field 22 of stat is the 20th after the command name, which may contain spaces. The PID file may be stale.
 _TICK = """
 read -r pid </run/corosync.pid && read -r name <"/proc/$pid/comm" && [ "$name" = corosync ] &&
   read -r stat <"/proc/$pid/stat" && set -- ${stat##*) } && echo "${20}"
@@ -70,7 +70,7 @@ df -P -B 1 /var/lib/corosync /var/lib/pve-cluster /etc/corosync |
 """
 
 QUORUM_SOURCES = (
-    # Names cost a question to corosync for every node and every line of the nodelist, half of the time with 16 nodes.
+    # -i avoids node names, which cost one request per node and nodelist line: half of the time with 16 nodes.
     Source("quorum", "corosync-quorumtool -s -p -i", 3),
     Source("conf-local", "cat /etc/corosync/corosync.conf", 2, quick=True),
     Source(
@@ -101,29 +101,29 @@ _NO_FILE = ("No such file or directory",)
 
 
 def quorum(answers: Answers) -> Seen[QuorumStatus]:
-    """Return ``corosync-quorumtool -s -p``; it exits 2 with a full answer where there is no quorum."""
+    """Parse ``corosync-quorumtool -s -p``, which prints a complete answer and exits 2 if there is no quorum."""
     return answers.read("quorum", "corosync-quorumtool -s -p", corosync_quorumtool.read, exits=(0, 2))
 
 
 def links(answers: Answers) -> Seen[LinkStatus]:
-    """Return ``corosync-cfgtool -s``: every link to every node, down ones included."""
+    """Parse ``corosync-cfgtool -s``: every link to every node, including links that are down."""
     return answers.read("links", "corosync-cfgtool -s", corosync_cfgtool_s.read)
 
 
 def reach(answers: Answers) -> Seen[Reachability] | None:
-    """Return ``corosync-cfgtool -n``: addresses and MTU of the links to the nodes that are reachable at all."""
+    """Parse ``corosync-cfgtool -n``: the addresses and MTU of links to reachable nodes. None if it was not run."""
     if "reach" not in answers.by_name:
         return None
     return answers.read("reach", "corosync-cfgtool -n", corosync_cfgtool_n.read)
 
 
 def cmap(answers: Answers) -> Seen[CmapDump]:
-    """Return what ``corosync-cmapctl`` says: what corosync runs with, and every member's config version."""
+    """Parse ``corosync-cmapctl``: corosync's runtime settings and every member's config version."""
     return answers.read("cmap", "corosync-cmapctl", corosync_cmapctl.read)
 
 
 def qdevice(answers: Answers) -> Seen[QdeviceStatus] | None:
-    """Return ``corosync-qdevice-tool -s``; None where the node's corosync.conf has no device."""
+    """Parse ``corosync-qdevice-tool -s``. Return None if the node's corosync.conf has no device."""
     answer = answers.by_name.get("qdevice")
     if answer is not None and answer.exit == _NO_DEVICE:
         return None
@@ -141,12 +141,12 @@ def conf_cluster(answers: Answers) -> Seen[ConfFile]:
 
 
 def process(answers: Answers) -> CorosyncFacts:
-    """Return which start of corosync runs."""
+    """Return the start time of the running corosync process."""
     return CorosyncFacts(answers.read("corosync-start", "/run/corosync.pid", _tick, absent=("No such file",)))
 
 
 def next_start(answers: Answers) -> CorosyncStart:
-    """Return what ``corosync -t`` says, the digest of the key, and the room left."""
+    """Return the result of ``corosync -t``, the digest of the authkey, and the free space."""
     return CorosyncStart(
         conf_test=health.conf_test(answers),
         authkey=health.authkey(answers),
@@ -163,7 +163,7 @@ def _tick(text: str) -> int:
 
 @lru_cache(maxsize=8)
 def _conf(text: str) -> ConfFile:
-    """All nodes have the same file, and whoever waits for a cluster reads it again and again."""
+    """Parse corosync.conf. Cached, because all nodes have the same file and waiting steps poll it repeatedly."""
     return ConfFile(hashlib.sha256(text.encode()).hexdigest(), corosync_conf.read(text))
 
 

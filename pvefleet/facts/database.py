@@ -1,4 +1,4 @@
-"""DATABASE: a node's copy of /etc/pve on its disk, which is there whether pmxcfs runs, hangs, or is stopped."""
+"""A node's on-disk copy of /etc/pve (config.db), which is readable whether pmxcfs is running, hung or stopped."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pvefleet.facts.sources import Alike, Answers, Source
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """The last write to a file: the database's version by it, and seconds since the epoch by the writer's clock."""
+    """The last write to a file: the resulting database version, and seconds since the epoch by the writer's clock."""
 
     version: int
     at: int
@@ -22,7 +22,7 @@ class Written:
 
 @dataclass(frozen=True, slots=True)
 class Database:
-    """One copy of the cluster's configuration: the last write of all, and of each file by its path below /etc/pve."""
+    """One copy of the cluster configuration: its latest write, and that of each file by path below /etc/pve."""
 
     last: Written
     files: Mapping[str, Written]
@@ -47,12 +47,12 @@ SOURCES = (Source("database", f"python3 -I -S -c {shlex.quote(_READ)}", 8),)
 
 
 def database(answers: Answers, alike: Alike) -> Seen[Database]:
-    """Return what the node's copy holds."""
+    """Return the versions and write times in the node's config.db."""
     return answers.read("database", PATH, alike.once(_parse), absent=(_ABSENT,))
 
 
 def _parse(text: str) -> Database:
-    above: dict[int, tuple[int, str]] = {}
+    parents: dict[int, tuple[int, str]] = {}
     writes: dict[int, Written] = {}
     last = None
     for line in text.splitlines():
@@ -64,12 +64,12 @@ def _parse(text: str) -> Database:
         if inode == _ROOT:
             last = Written(version, at)
             continue
-        above[inode] = (parent, name)
+        parents[inode] = (parent, name)
         if kind == _FILE:
             writes[inode] = Written(version, at)
     if last is None:
         raise ParseError("config.db", "the database version is missing")
-    return Database(last, {_path(inode, above): write for inode, write in writes.items()})
+    return Database(last, {_path(inode, parents): write for inode, write in writes.items()})
 
 
 def _path(inode: int, above: dict[int, tuple[int, str]]) -> str:

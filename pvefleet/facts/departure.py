@@ -1,6 +1,7 @@
-"""The memberships that a node's corosync has formed, by its journal: since when is somebody away?
+"""The corosync memberships in a node's journal, which show since when another node has been offline.
 
-Survivors form new ones among themselves, on a busy machine again and again, so that the last one's time says little.
+The time of the latest membership is not enough: the surviving nodes form new ones among themselves, repeatedly on a
+busy node.
 """
 
 from __future__ import annotations
@@ -17,13 +18,13 @@ from pvefleet.facts.sources import Answers, Source
 
 @dataclass(frozen=True, slots=True)
 class Formation:
-    """One membership.
+    """One corosync membership.
 
     Attributes:
-        since: when it was formed, in seconds since the epoch by the node's own clock.
-        members: corosync's ids; empty where the journal begins later than it, so that nobody is named.
-        joined: those that were not with the node just before. Who was missed for a moment is among them: nobody here
-            knows whom it was with meanwhile.
+        since: when it was formed, in seconds since the epoch by the node's clock.
+        members: corosync node IDs; empty if the journal begins after the membership was formed.
+        joined: the members that were not in the previous membership. This includes a node that was missing only
+            briefly, because its membership in the meantime is unknown.
     """
 
     since: float
@@ -34,13 +35,13 @@ class Formation:
 _JOURNAL = "journalctl -q --no-pager -o short-unix"
 _MOST = 300
 SOURCES = (
-    # Newest first in any case: some releases of journalctl turn the order round where -g and -n come together.
-    # A journal without such a line begins later than the last change: its first line's time is a limit as well.
+    # Always sort newest first: some releases of journalctl reverse the order if -g and -n are combined. A journal
+    # without a matching line begins after the last change, so the time of its first line is a bound too.
     Source(
         "memberships",
         rf"{_JOURNAL} -u corosync -g 'starting up|new membership|Members\[' -r -n {_MOST} | grep . "
         f"|| {_JOURNAL} | head -n 1",
-        # A long journal on a busy node: without an answer nobody could say since when the others are gone.
+        # Allow for a long journal on a busy node: no other source shows since when a node has been offline.
         10,
     ),
 )
@@ -50,7 +51,7 @@ _MEMBERS = re.compile(r"\[QUORUM\] Members\[\d+\]:((?: \d+)*)(\\?)")
 
 
 def formations(answers: Answers) -> Seen[tuple[Formation, ...]]:
-    """Return the memberships since corosync's last start that the journal knows, the oldest first; never none."""
+    """Return the journal's memberships since corosync last started, oldest first. The tuple is never empty."""
     return answers.read("memberships", "journalctl -u corosync", lambda text: _formations(text, now=answers.ended))
 
 
@@ -63,21 +64,21 @@ def _formations(text: str, *, now: float) -> tuple[Formation, ...]:
     found: list[Formation] = []
     members: frozenset[int] = frozenset()
     joined: frozenset[int] = frozenset()
-    speaks = False
-    for when, said in lines:
-        if "starting up" in said:
-            # What a crash took from the journal's end, nobody knows.
-            found, speaks = [], True
-        elif come := _JOINED.search(said):
-            joined, speaks = _ids(come[1]), True
-        elif here := _MEMBERS.search(said):
-            speaks = True
-            members |= _ids(here[1])
-            # A long list goes on in the next line.
-            if not here[2]:
+    corosync_logged = False
+    for when, message in lines:
+        if "starting up" in message:
+            # Discard earlier memberships: a crash may have lost the end of the journal.
+            found, corosync_logged = [], True
+        elif joined_match := _JOINED.search(message):
+            joined, corosync_logged = _ids(joined_match[1]), True
+        elif members_match := _MEMBERS.search(message):
+            corosync_logged = True
+            members |= _ids(members_match[1])
+            # A long list continues on the next line.
+            if not members_match[2]:
                 found.append(Formation(when, members, joined))
                 members = joined = frozenset()
-    if not found and speaks:
+    if not found and corosync_logged:
         raise ParseError("memberships", "corosync has not formed a membership since it started", excerpt=text[:80])
     return tuple(found) or (Formation(lines[0][0], frozenset()),)
 

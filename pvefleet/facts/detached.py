@@ -1,4 +1,4 @@
-"""TASKS: native commands that were started detached on the node, and how they ended."""
+"""Native commands that were started detached on a node, and their results."""
 
 from __future__ import annotations
 
@@ -13,23 +13,23 @@ from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 FOLDER = "/var/lib/pvefleet/tasks"
-"""One folder per task: when it began, what it printed, and how it ended."""
+"""Holds one directory per task, with its start time, output and exit status."""
 UNIT = "pvefleet-task-"
-"""How the name of a task's unit begins."""
+"""The prefix of a task's systemd unit name."""
 STAT = "stat"
-"""In the folder of one of many tasks: what the kernel said of its process when that began."""
+"""In the directory of a queued task: the content of /proc/PID/stat from when its worker process started."""
 
 
 @dataclass(frozen=True, slots=True)
 class DetachedTask:
-    """One command, as its node knows it.
+    """The state of one detached command.
 
     Attributes:
-        exit: None while it runs, and where it was killed or its node restarted.
-        upid: the name of Proxmox VE's own task in it; empty where it has none.
-        status: Proxmox VE's word on how that task ended, such as ``OK`` or an error; None without an end.
-        said: the last line that was printed.
-        why: the line that says why it has failed; empty where that is not told.
+        exit: None while the command runs, and if it was killed or the node rebooted.
+        upid: the UPID of the Proxmox VE task that the command started; empty if there is none.
+        status: the final status of that task, such as ``OK`` or an error; None if it has not ended.
+        said: the last line of output.
+        why: the line that explains a failure; empty if there is none.
     """
 
     name: str
@@ -42,7 +42,10 @@ class DetachedTask:
 
     @property
     def failure(self) -> str:
-        """Why it failed; empty while it runs, or well. Its status decides, where there is one: exit statuses lie."""
+        """Why the command failed; empty while it runs and after success.
+
+        The status of the Proxmox VE task takes precedence if there is one, because exit statuses are unreliable.
+        """
         if self.runs:
             return ""
         if self.status is not None:
@@ -54,10 +57,10 @@ class DetachedTask:
 
 _NAME = "detached-tasks"
 _LINES = 40
-"""Where a task has failed, so much of its log is read: the reason stands before what it cleaned up."""
+"""The number of log lines to read from a failed task. The cause comes before the cleanup messages."""
 
-# Hundreds of these may be looked at again and again, while their node has better things to do: what `read` reads costs
-# a call for each character, and most of them are seen to by one process.
+# Hundreds of queued tasks may be polled repeatedly on a busy node. `read` costs one system call per character, so the
+# script uses the fact that most of the tasks share one worker process.
 _OF_MANY = f"""\
 nl='
 '
@@ -77,7 +80,7 @@ for line in $(grep -Hs . */{STAT}); do
   [ ! -s "$task/exit" ] || read -r exit 2>/dev/null <"$task/exit"
   case $exit in ''|0) lines=1 ;; *) lines={_LINES} ;; esac
   [ ! -s "$task/log" ] || said=$(tail -n $lines "$task/log")
-  # One that has ended well is gone.
+  # A task that succeeded has removed its directory.
   [ -d "$task" ] || continue
   printf 'task %s\nunit %s\n' "$task" "$unit"
   [ -z "$exit" ] || echo "exit $exit"
@@ -91,10 +94,10 @@ for began in */began; do
   [ -r "$began" ] || continue
   task=${{began%/*}}
   unit={UNIT}$task
-  # The unit first: one that has ended has written its exit status before.
+  # Check the unit first: a unit that has ended has already written its exit status.
   printf "task %s\nunit %s\n" "$task" "$(systemctl is-active "$unit")"
   [ ! -r "$task/exit" ] || printf "exit %s\n" "$(cat "$task/exit")"
-  # The unit's own journal names the task beyond doubt; the list of tasks may have several of its kind.
+  # The unit's journal identifies the task exactly; the task list may have several of the same type.
   upid=$(journalctl -q --no-pager -o cat -u "$unit" --since "@$(cat "$began")" |
     sed -n 's/.*starting task \\(UPID:[^ ]*\\).*/\\1/p' | head -n 1)
   log=$task/log
@@ -111,16 +114,16 @@ SOURCES = (Source(_NAME, f"cd {FOLDER} 2>/dev/null || exit 0\n{_OF_MANY}{_UNITS}
 
 
 def detached(answers: Answers) -> Seen[tuple[DetachedTask, ...]]:
-    """Return the node's detached tasks, those that have ended included."""
+    """Return the node's detached tasks, including those that have ended."""
     return answers.read(_NAME, FOLDER, _parse)
 
 
 def _parse(text: str) -> tuple[DetachedTask, ...]:
     lines = text.splitlines()
-    starts = [at for at, line in enumerate(lines) if line.startswith("task ")]
+    starts = [index for index, line in enumerate(lines) if line.startswith("task ")]
     if lines and starts[:1] != [0]:
         raise ParseError(_NAME, "expected a task name", excerpt=text[:80])
-    return tuple(_task(lines[at:end]) for at, end in pairwise((*starts, len(lines))))
+    return tuple(_task(lines[start:end]) for start, end in pairwise((*starts, len(lines))))
 
 
 def _task(lines: list[str]) -> DetachedTask:
@@ -134,7 +137,7 @@ def _task(lines: list[str]) -> DetachedTask:
     return DetachedTask(
         name=found["task"],
         runs=not exit_ and found["unit"] in ("active", "activating", "deactivating"),
-        # What a full disk has left of it says nothing, and hides no other task.
+        # An exit file truncated by a full disk counts as unknown, and must not hide the other tasks.
         exit=int(exit_) if exit_.isdecimal() else None,
         upid=upid,
         status=log.status if upid else None,
@@ -144,7 +147,7 @@ def _task(lines: list[str]) -> DetachedTask:
 
 
 def _why(printed: list[str], exit_: str, upid: str) -> str:
-    """Return the line that says why a task has failed. Of one of Proxmox VE's own, its status does where no other."""
+    """Return the line that explains a task's failure. For a Proxmox VE task, its status is the fallback."""
     if upid:
         return failure_words.error(printed)
     return failure_words.reason(printed) if exit_ not in ("", "0") else ""

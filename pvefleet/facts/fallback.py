@@ -1,4 +1,4 @@
-"""FALLBACK: what is staged and armed on a node to put an old corosync.conf back by itself."""
+"""The files and timers on a node that restore an old corosync.conf automatically."""
 
 from __future__ import annotations
 
@@ -10,25 +10,25 @@ from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 FOLDER = "/var/lib/pvefleet/fallback"
-"""What is staged on a node: both contents, the plan, the script, and once it is armed the deadline."""
+"""Holds the new and the old configuration, the plan, the script and, once the revert is armed, the deadline."""
 UNIT = "pvefleet-fallback"
 """Name of the timer, and of the service that it starts; both survive a reboot."""
 DROP_TABLE = "pvefleet_test_link"
-"""Name of the nftables table by which ``cluster.test-link`` drops a link's packets for a while."""
+"""The nftables table with which ``cluster.test-link`` temporarily drops a link's packets."""
 UNITS = "/etc/systemd/system"
 
 
 @dataclass(frozen=True, slots=True)
 class FallbackFacts:
-    """What stands on one node.
+    """The state of the automatic revert on one node.
 
     Attributes:
-        version: the config_version of the change that it guards; None where nothing is staged.
-        new, revert: SHA-256 of the staged contents, in hex; empty where there is none.
-        test: what ``corosync -t`` said of the new content on this node: ``ok``, or its complaint; empty where untested.
-        left: seconds until it fires; None where it is not armed.
-        timer, service: their state by ``systemctl is-active``.
-        drops: are a link's packets dropped, by ``cluster.test-link``?
+        version: the config_version of the guarded change; None if nothing is staged.
+        new, revert: SHA-256 of the staged files, in hex; empty for a missing file.
+        test: the result of ``corosync -t`` for the new file on this node: ``ok`` or the error; empty if not tested.
+        left: seconds until the revert starts; None if it is not armed.
+        timer, service: the units' states according to ``systemctl is-active``.
+        drops: whether ``cluster.test-link`` is dropping a link's packets.
     """
 
     version: int | None
@@ -43,17 +43,17 @@ class FallbackFacts:
 
     @property
     def armed(self) -> bool:
-        """Will it fire?"""
+        """Whether the revert will start at its deadline."""
         return self.left is not None and self.timer == "active"
 
     @property
     def acts(self) -> bool:
-        """Is it at work right now?"""
+        """Whether the revert is running now."""
         return self.service in ("active", "activating")
 
     @property
     def gone(self) -> bool:
-        """Is nothing of it left, neither a unit nor a file?"""
+        """Whether all files of the revert are removed and neither unit is active."""
         return not self.files and self.timer != "active" and not self.acts
 
 
@@ -79,7 +79,7 @@ SOURCES = (Source(_NAME, _READ, 4),)
 
 
 def fallback(answers: Answers) -> Seen[FallbackFacts]:
-    """Return what stands on the node."""
+    """Return the state of the node's automatic revert."""
     return answers.read(_NAME, FOLDER, _parse)
 
 

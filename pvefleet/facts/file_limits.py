@@ -1,4 +1,4 @@
-"""Limits for recordings, black boxes and backups. These files may come from anybody, so sizes are checked first."""
+"""Limits for recordings, black boxes and backups. These files are untrusted, so their sizes are checked first."""
 
 from __future__ import annotations
 

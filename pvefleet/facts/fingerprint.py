@@ -1,4 +1,4 @@
-"""Which cluster a node is in, by the digests of its authkey and of its certificate authority."""
+"""The identity of a node's cluster: the digests of its authkey and its CA certificate."""
 
 from __future__ import annotations
 
@@ -11,6 +11,6 @@ SOURCES = (health.AUTHKEY, Source("authority", f"sha256sum {AUTHORITY}", 2, need
 
 
 def fingerprint(answers: Answers) -> ClusterFingerprint:
-    """Return what the node says; nothing where it was not asked, or where /etc/pve does not answer."""
+    """Return the node's cluster fingerprint. Digests that were not requested or could not be read are empty."""
     authority = answers.read("authority", AUTHORITY, health.digest).value
     return ClusterFingerprint(health.authkey(answers).value or "", (authority,) if authority else ())

@@ -1,12 +1,13 @@
-"""GUEST_CONFIGS: every guest's configuration file, the pools, the guests under HA, and the tasks that run.
+"""Every guest's configuration file, the pools, the HA resources and the running tasks.
 
-Each node reads the files of its own guests. Two nodes, the *speakers*, read those of every node: the two members of
-lowest id that their ``.members`` calls online. So the guests of a dead node are there, a file is read three times at
-most however many nodes there are, and one of the speakers may fail. A node whose ``.members`` names nobody (it stands
-alone, or the file is of an unknown form) reads everything. Where still something is missing, because both speakers
-were not reached or a map of members is stale, :mod:`pvefleet.facts.second_look` reads everything from one node.
+Each node reads the files of its own guests. Two nodes, the *speakers*, read the files of all nodes: they are the two
+online members with the lowest IDs in their ``.members``. This covers the guests of a dead node, reads a file at most
+three times in a cluster of any size, and tolerates the failure of one speaker. A node whose ``.members`` lists no
+members (it is standalone, or the format is unknown) reads everything. If files are still missing, because neither
+speaker was reached or a member list is stale, :mod:`pvefleet.facts.second_look` reads everything from one node.
 
-Whoever does not compare the nodes' copies asks for :data:`ONCE`: the speakers leave out what other members read.
+Callers that do not compare the nodes' copies use :data:`ONCE`, with which the speakers skip the files that other
+members read.
 """
 
 from __future__ import annotations
@@ -32,12 +33,12 @@ from pvefleet.facts.sources import Answers, Source
 
 @dataclass(frozen=True, slots=True)
 class ConfigFile:
-    """One guest's configuration file, as one node's copy of /etc/pve holds it.
+    """One guest's configuration file in one node's copy of /etc/pve.
 
     Attributes:
-        node: the guest's owner, by its name in the cluster: the file stands in its directory.
+        node: the cluster name of the node that owns the guest, which is the node whose directory holds the file.
         type: ``qemu`` or ``lxc``.
-        conf: its content; None where it was not understood: *problem* says why, with the line.
+        conf: the parsed content; None if it could not be parsed, in which case *problem* has the reason and the line.
     """
 
     node: str
@@ -49,7 +50,7 @@ class ConfigFile:
 
 @dataclass(frozen=True, slots=True)
 class ConfigFiles:
-    """The configuration files that one node read: those of every node, or its own only."""
+    """The configuration files that one node read: those of all nodes if *everything* is set, otherwise its own."""
 
     everything: bool
     files: tuple[ConfigFile, ...]
@@ -57,7 +58,7 @@ class ConfigFiles:
 
 @dataclass(frozen=True, slots=True)
 class GuestFacts:
-    """What one node said of guests. The tasks are those that run on this very node."""
+    """What one node reported about guests. *tasks* has only the tasks that run on this node."""
 
     files: Seen[ConfigFiles]
     pools: Seen[tuple[Pool, ...]]
@@ -67,9 +68,9 @@ class GuestFacts:
 
 @dataclass(frozen=True, slots=True)
 class OwnFile:
-    """One of a node's own files.
+    """The configuration file of a guest that the node owns.
 
-    *lines* has those that somebody wants where the whole, *conf*, was not read or not understood.
+    If the complete file was not read or could not be parsed, *conf* is None and *lines* has the requested lines.
     """
 
     type: str
@@ -91,16 +92,16 @@ all=$(ls nodes) || exit 3
 
 CONFIGS = """\
 configs() {
-  # Names alone: find would ask for every file's type, and fail where one was just renamed.
+  # List names only: find would stat every file, and fail on one that was just renamed.
   for name in $(ls "$1" || echo failed); do
     case $name in *.conf) echo "./$1/$name" ;; failed) return 3 ;; esac
   done
 }
 """
-"""Shell: ``configs FOLDER`` prints the configurations in a folder of /etc/pve, where files come and go."""
+"""A shell function: ``configs DIRECTORY`` lists the configurations in a directory of /etc/pve while it may change."""
 
-# A directory that cannot be listed ends the fragment: it must not pass for one without guests. gzip -1, because
-# thousands of configurations are all alike and the way to a node can be thin.
+# A directory that cannot be listed fails the source, so that it is not mistaken for one without guests. gzip -1 is
+# worthwhile because thousands of configurations are similar and the connection to a node may be slow.
 _READ = """\
 cd /etc/pve || exit 3
 own=$(readlink local) && own=${{own#nodes/}} && [ -n "$own" ] || exit 3
@@ -122,7 +123,7 @@ exec tar -c --use-compress-program='gzip -1' -f - -- $found
 
 _THERE = """\
 there() {
-  # An absent file is an empty one only where its directory was listed and does not have it.
+  # A missing file counts as empty only if its directory could be listed and does not contain it.
   [ ! -e "$1/$2" ] || return 0
   list=$(ls "$1") || exit 3
   case "\n$list\n" in *"\n$2\n"*) ;; *) exit 0 ;; esac
@@ -138,7 +139,7 @@ cd /etc/pve || exit 3
 there ha resources.cfg
 cat ha/resources.cfg"""
 
-# The file keeps tasks that were killed with their node until the next one starts: only what lives is printed.
+# The file lists tasks that died with their node until the next task starts, so only live tasks are printed.
 LIVE_TASKS = f"""\
 {_THERE}path=/var/log
 for name in pve tasks active; do there "$path" "$name"; path=$path/$name; done
@@ -170,9 +171,9 @@ SOURCES = (
     TASKS,
 )
 ONCE = _source(_NAME, speaker=_ALL_BUT_MEMBERS)
-"""Reads in the place of ``guest-configs`` no file twice but those of nodes that are not there."""
+"""Replaces ``guest-configs``, and reads only the files of offline nodes more than once."""
 EVERYTHING = _source("guest-configs-all", online="online=\n")
-"""Reads the files of every node from the one that is asked; its answer takes the place of ``guest-configs``."""
+"""Reads the files of all nodes from one node. Its answer replaces that of ``guest-configs``."""
 
 _TYPES = {"qemu-server": "qemu", "lxc": "lxc"}
 _VMID = re.compile(r"[1-9][0-9]{2,8}")
@@ -181,11 +182,11 @@ _LINE = re.compile(r"\./(qemu-server|lxc)/([^/]*?)\.conf(?::(.*))?")
 _REPLACED = "the file was replaced while it was being read"
 _GZIP_HEADER = 10
 _MOST_BYTES = 1 << 29
-"""The cluster file system itself holds 128 MiB; tar adds at most two blocks to each file."""
+"""pmxcfs holds at most 128 MiB, and tar adds at most two blocks to each file."""
 
 
 def guest_facts(answers: Answers) -> GuestFacts:
-    """Return everything a node says of the cluster's guests."""
+    """Return everything that a node reports about the cluster's guests."""
     return GuestFacts(
         files=files(answers),
         pools=answers.read("guest-pools", "/etc/pve/user.cfg", _pools),
@@ -200,14 +201,15 @@ def tasks(answers: Answers) -> Seen[tuple[Task, ...]]:
 
 
 def files(answers: Answers) -> Seen[ConfigFiles]:
-    """Return the configuration files a node read; one that is not understood is a record with its problem."""
+    """Return the configuration files that a node read. An unparsable file is included with its problem."""
     return answers.read_archive(_NAME, _FILES, _files)
 
 
 def own(answers: Answers, name: str, wanted: str) -> Seen[tuple[OwnFile, ...]]:
-    """Return the node's own files, by the source of that *name*, which prints the lines that match *wanted*.
+    """Return the node's own configuration files from the source *name*, which prints the lines that match *wanted*.
 
-    It is not asked where whole files are read anyway: with thousands of guests that is what a look costs most.
+    If the poll reads the complete files anyway, they are used and that source is not run: with thousands of guests,
+    reading the files is the most expensive part of a poll.
     """
     if name in answers.by_name or _NAME not in answers.by_name:
         return answers.read(name, "/etc/pve/local/qemu-server, lxc", lambda text: _own_lines(name, text))
@@ -215,9 +217,9 @@ def own(answers: Answers, name: str, wanted: str) -> Seen[tuple[OwnFile, ...]]:
 
 
 def rewritten(stdout: bytes, change: Callable[[bytes], bytes]) -> bytes:
-    """Return an answer of ``guest-configs`` with its files changed: a recording hides passwords in them.
+    """Return an answer of ``guest-configs`` with *change* applied to each file, as recordings do to hide passwords.
 
-    An incomplete archive loses its content, and is still incomplete.
+    An incomplete archive loses its content and remains incomplete.
     """
     head, end, packed = stdout.partition(b"\n")
     if not packed:
@@ -233,8 +235,8 @@ def rewritten(stdout: bytes, change: Callable[[bytes], bytes]) -> bytes:
         member.size = len(content)
         archive += member.tobuf(tarfile.GNU_FORMAT) + content + bytes(-len(content) % tarfile.BLOCKSIZE)
     archive += bytes(2 * tarfile.BLOCKSIZE)
-    press = zlib.compressobj(1, wbits=31)
-    return head + end + press.compress(archive) + press.flush()
+    compressor = zlib.compressobj(1, wbits=31)
+    return head + end + compressor.compress(archive) + compressor.flush()
 
 
 def _pools(text: str) -> tuple[Pool, ...]:
@@ -243,38 +245,38 @@ def _pools(text: str) -> tuple[Pool, ...]:
 
 @lru_cache(maxsize=4)
 def _files(stdout: bytes) -> ConfigFiles:
-    """Return the files of an answer. Speakers of one side give the same answer: it is taken apart once."""
+    """Return the files of an answer. Cached, because the speakers of one partition give the same answer."""
     scope, _, contents = _contents(stdout)
-    files = (ConfigFile(one.node, one.type, one.vmid, *_parsed(one.text)) for one in contents)
+    files = (ConfigFile(content.node, content.type, content.vmid, *_parsed(content.text)) for content in contents)
     return ConfigFiles(scope == "everything", tuple(files))
 
 
 def _own_files(stdout: bytes, wanted: re.Pattern[bytes]) -> tuple[OwnFile, ...]:
     _, own_name, contents = _contents(stdout)
-    mine = [one for one in contents if one.node == own_name]
-    if any(b"\0" in one.text for one in mine):
+    own_contents = [content for content in contents if content.node == own_name]
+    if any(b"\0" in content.text for content in own_contents):
         raise ParseError("guest_configs", _REPLACED)
     found = []
-    for one in mine:
-        conf, _ = _parsed(one.text)
-        lines = b"" if conf else b"\n".join(filter(wanted.search, one.text.split(b"\n")))
-        found.append(OwnFile(one.type, one.vmid, conf, lines.decode("utf-8", "replace")))
+    for content in own_contents:
+        conf, _ = _parsed(content.text)
+        lines = b"" if conf else b"\n".join(filter(wanted.search, content.text.split(b"\n")))
+        found.append(OwnFile(content.type, content.vmid, conf, lines.decode("utf-8", "replace")))
     return tuple(found)
 
 
 def _own_lines(name: str, text: str) -> tuple[OwnFile, ...]:
-    """Read the names of files, and lines of them as ``grep -H`` prints them."""
+    """Parse a list of file names, followed by lines of those files as ``grep -H`` prints them."""
     found: dict[tuple[str, int], list[str]] = {}
     for number, line in enumerate(text.splitlines(), 1):
         match = _LINE.fullmatch(line)
         if match is None:
             reason = "expected a line of a guest configuration"
             raise ParseError(name.replace("-", "_"), reason, line=number, excerpt=line)
-        folder, stem, said = match.groups()
+        folder, stem, config_line = match.groups()
         if _VMID.fullmatch(stem):
             lines = found.setdefault((_TYPES[folder], int(stem)), [])
-            if said is not None:
-                lines.append(said)
+            if config_line is not None:
+                lines.append(config_line)
     return tuple(OwnFile(type_, vmid, None, "\n".join(lines)) for (type_, vmid), lines in found.items())
 
 
@@ -288,18 +290,18 @@ class _Content:
 
 @lru_cache(maxsize=4)
 def _contents(stdout: bytes) -> tuple[str, str, tuple[_Content, ...]]:
-    """Return what was read, ``everything`` or ``own``; the node's own name; and the files."""
+    """Return the scope (``everything`` or ``own``), the node's own name, and the files."""
     head, _, packed = stdout.partition(b"\n")
-    said = head[:80].decode("utf-8", "replace").strip()
-    scope, _, own_name = said.partition(" ")
+    header = head[:80].decode("utf-8", "replace").strip()
+    scope, _, own_name = header.partition(" ")
     if scope not in ("everything", "own"):
-        raise ParseError("guest_configs", "expected the scope of the archive", excerpt=said)
+        raise ParseError("guest_configs", "expected the scope of the archive", excerpt=header)
     if not packed:
         return scope, own_name, ()
     archive = _unpacked(packed)
     found: list[_Content] = []
     for member in _members(archive):
-        # Names that do not match are the temporary files of a write that was under way.
+        # Other names are the temporary files of a write in progress.
         if match := _MEMBER.fullmatch(member.name):
             text = archive[member.offset_data : member.offset_data + member.size]
             found.append(_Content(match[1], _TYPES[match[2]], int(match[3]), text))
@@ -307,7 +309,7 @@ def _contents(stdout: bytes) -> tuple[str, str, tuple[_Content, ...]]:
 
 
 def _members(archive: bytes) -> list[tarfile.TarInfo]:
-    """Return the plain files in an archive that arrived whole, as its own check sum says."""
+    """Return the regular files in an archive whose checksum has shown it to be complete."""
     try:
         with tarfile.open(fileobj=io.BytesIO(archive), mode="r:") as tar:
             return [member for member in tar if member.isreg()]
@@ -328,7 +330,7 @@ def _unpacked(packed: bytes) -> bytes:
 
 @lru_cache(maxsize=1 << 14)
 def _parsed(content: bytes) -> tuple[GuestConf | None, str]:
-    """Return the record, or None and the reason. Several nodes send the same files: each is read once."""
+    """Return the parsed file, or None and the reason. Cached, because several nodes send the same files."""
     if b"\0" in content:
         return None, _REPLACED
     try:

@@ -1,4 +1,4 @@
-"""GUEST_MARKS: locks and snapshots of the node's own guests, and who works on them. Read often, so it reads little."""
+"""Locks, snapshots and active tasks of a node's own guests. This section is polled often, so it reads little."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ from pvefleet.facts.sources import Answers, Source
 
 @dataclass(frozen=True, slots=True)
 class MarkedGuest:
-    """One guest, as far as it matters to whoever waits for it.
+    """The part of a guest's configuration that waiting steps need.
 
-    *conf* has its lock, template mark, parent and snapshots; the rest only where that was read anyway. It is None where
-    they were not understood: the problem says why.
+    *conf* has the lock, template flag, parent and snapshots, and other keys only if the poll read the complete file
+    anyway. It is None if the lines could not be parsed, in which case *problem* has the reason.
     """
 
     vmid: int
@@ -32,7 +32,7 @@ class MarkedGuest:
 
 @dataclass(frozen=True, slots=True)
 class GuestMarks:
-    """What one node says of its own guests: their marks, its tasks, and which guests are being replicated now."""
+    """A node's own guests with their locks and snapshots, its running tasks, and the VMIDs being replicated now."""
 
     guests: Seen[tuple[MarkedGuest, ...]]
     tasks: Seen[tuple[Task, ...]]
@@ -48,7 +48,7 @@ cd /etc/pve/local/ || exit 3
 echo "$found"
 grep -HsE '{_MARKED}' -- $found || :
 """
-# Almost always nothing is being replicated: then this is one short command.
+# Usually nothing is being replicated, and then this is one short command.
 _SYNCING = f"grep -s '\"pid\"' {STATE} || exit 0\n{PROCESSES}"
 
 SOURCES = (
@@ -59,7 +59,7 @@ SOURCES = (
 
 
 def guest_marks(answers: Answers) -> GuestMarks:
-    """Return what a node says of its own guests."""
+    """Return the locks, snapshots and tasks of a node's own guests."""
     return GuestMarks(
         guests=_marked(answers),
         tasks=guest_configs.tasks(answers),
@@ -71,7 +71,7 @@ def _marked(answers: Answers) -> Seen[tuple[MarkedGuest, ...]]:
     files = guest_configs.own(answers, NAME, _MARKED)
     if files.value is None:
         return Seen(files.source, problem=files.problem)
-    return Seen(files.source, tuple(_guest(one) for one in files.value))
+    return Seen(files.source, tuple(_guest(file) for file in files.value))
 
 
 def _guest(file: guest_configs.OwnFile) -> MarkedGuest:
@@ -81,7 +81,7 @@ def _guest(file: guest_configs.OwnFile) -> MarkedGuest:
 
 @lru_cache(maxsize=1 << 14)
 def _conf(text: str) -> tuple[GuestConf | None, str]:
-    """Return the record, or None and the reason. From one look to the next few change: each text is read once."""
+    """Return the parsed lines, or None and the reason. Cached, because few guests change between polls."""
     try:
         return guest_conf.read(text), ""
     except ParseError as error:
@@ -89,12 +89,14 @@ def _conf(text: str) -> tuple[GuestConf | None, str]:
 
 
 def _syncing(text: str) -> frozenset[int]:
-    """Return the guests whose run is under way by the process that the state names, if that is still the same one."""
+    """Return the VMIDs for which the replication process named in the state file is still running."""
     if not text:
         return frozenset()
     state, _, stats = text.partition("\n")
     alive = {(process.pid, process.started) for process in processes(stats)}
-    return frozenset(one.guest for one in replication_state.read(state) if (one.pid, one.ptime) in alive)
+    return frozenset(
+        job_state.guest for job_state in replication_state.read(state) if (job_state.pid, job_state.ptime) in alive
+    )
 
 
 GUEST_MARKS = ParsedSection("guest-marks", SOURCES, guest_marks)

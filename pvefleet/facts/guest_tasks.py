@@ -1,4 +1,4 @@
-"""GUEST_TASKS: the Proxmox VE tasks that start, stop or move guests on a node, with the errors of those that failed."""
+"""The Proxmox VE tasks that start, stop or migrate guests on a node, with the errors of failed tasks."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""GUESTS: the guests of one node and which of them run, from where ``qm list`` and ``pct list`` take it themselves.
+"""The guests of one node and which of them are running, read from the same files that ``qm list`` and ``pct list`` use.
 
-Both start a whole Perl, 0.7 s each on a genuine node, for what stands in a few files: the pid files of QEMU and the
-command lines behind them, the sockets of LXC, the names in the configurations. What runs is seen with pmxcfs hung, too.
+Each of those commands starts Perl, which takes 0.7 s on a real node, to read a few files: QEMU's PID files and command
+lines, LXC's sockets, and the names in the configurations. Running guests are detected even while pmxcfs is hung.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
-# A pid file can outlive its process, and the number be another process's by then: what `-id` says decides.
+# A PID file can outlive its process and the PID can be reused, so the `-id` argument of the process decides.
 _PROCESSES = r"""
 set --
 for file in /run/qemu-server/*.pid; do
@@ -52,7 +52,7 @@ SOURCES = (
     Source(NAMES, _READ_NAMES, 6, needs_pmxcfs=True),
 )
 STATE_SOURCES = (
-    # One Perl for all machines, which asks each QEMU: too much for every look.
+    # This starts Perl once and queries every QEMU process, which is too expensive for every poll.
     Source(
         "machine-states", "ls /run/qemu-server/*.pid >/dev/null 2>&1 || exit 0; qm list --full 1", 20, needs_pmxcfs=True
     ),
@@ -64,12 +64,12 @@ _SOCKET = re.compile(r"@/var/lib/lxc/([1-9][0-9]*)/command")
 
 
 def processes(answers: Answers) -> Seen[GuestProcesses]:
-    """Return the guests that run on a node, whoever has their configuration."""
+    """Return the guests that run on a node, whichever node owns their configuration."""
     return answers.read("guest-processes", "/run/qemu-server/*.pid, /proc/net/unix", _processes)
 
 
 def guests_here(answers: Answers) -> Seen[LocalGuests]:
-    """Return the node's own guests, as ``qm list`` and ``pct list`` do: those whose configuration it has."""
+    """Return the guests whose configuration the node owns, as ``qm list`` and ``pct list`` do."""
     files = guest_configs.own(answers, NAMES, _NAMED)
     running = processes(answers)
     if files.value is None:
@@ -78,9 +78,9 @@ def guests_here(answers: Answers) -> Seen[LocalGuests]:
         return Seen(running.source, problem=running.problem)
     vms, containers = (
         tuple(
-            LocalGuest(one.vmid, _name(one), "running" if one.vmid in running.value.of(kind) else "stopped")
-            for one in sorted(files.value, key=lambda one: one.vmid)
-            if one.type == kind
+            LocalGuest(file.vmid, _name(file), "running" if file.vmid in running.value.of(kind) else "stopped")
+            for file in sorted(files.value, key=lambda file: file.vmid)
+            if file.type == kind
         )
         for kind in ("qemu", "lxc")
     )
@@ -91,20 +91,20 @@ def _name(file: guest_configs.OwnFile) -> str:
     key = "name" if file.type == "qemu" else "hostname"
     if file.conf:
         return file.conf.get(key) or ""
-    # What follows the first section is a snapshot's.
+    # Everything after the first section header belongs to a snapshot.
     lines = f"\n{file.lines}".partition("\n[")[0].splitlines()
     return next((line.partition(": ")[2].strip() for line in reversed(lines) if line.startswith(f"{key}: ")), "")
 
 
 def machine_states(answers: Answers) -> Seen[Mapping[int, str]]:
-    """Return what QEMU calls the state of each of the node's machines; of none where none runs."""
+    """Return QEMU's state of each of the node's VMs, by VMID; empty if no VM is running."""
     return answers.read(
-        "machine-states", "qm list --full 1", lambda text: {one.vmid: one.status for one in qm_list.read(text)}
+        "machine-states", "qm list --full 1", lambda text: {vm.vmid: vm.status for vm in qm_list.read(text)}
     )
 
 
 def _processes(text: str) -> GuestProcesses:
-    """Read what :data:`_PROCESSES` prints."""
+    """Parse the output of :data:`_PROCESSES`."""
     pids: dict[int, int] = {}
     ids: set[tuple[int, str]] = set()
     containers: set[int] = set()

@@ -1,7 +1,7 @@
-"""HA: the files of the HA stack in the cluster file system, the watchdog's marker, the daemons, the journal.
+"""The HA stack: its files in /etc/pve, the watchdog's marker, the state of its services, and its journal.
 
-Everything comes from files. ``ha-manager status`` is not asked: it needs root and pmxcfs as the files do, prints less,
-and guesses the watchdog where the marker is known.
+``ha-manager status`` is not used: it needs root and pmxcfs just as the files do, prints less, and guesses the watchdog
+state that the marker shows directly.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from pvefleet.facts.sources import Answers, Source
 
 @dataclass(frozen=True, slots=True)
 class HaOptions:
-    """The lines of datacenter.cfg that HA goes by; unset they are ``conditional`` and ``basic``."""
+    """The HA options in datacenter.cfg. The defaults are ``conditional`` and ``basic``."""
 
     shutdown_policy: str
     scheduling: str
@@ -38,9 +38,9 @@ class HaOptions:
 
 @dataclass(frozen=True, slots=True)
 class CrmCommands:
-    """``/etc/pve/ha/crm_commands``: orders that the manager has not taken yet.
+    """``/etc/pve/ha/crm_commands``: the commands that the CRM has not processed yet.
 
-    The file's time is in seconds since the epoch; None where there is no file.
+    *changed_at* is the file's modification time in seconds since the epoch; None if there is no file.
     """
 
     lines: tuple[str, ...]
@@ -49,15 +49,15 @@ class CrmCommands:
 
 @dataclass(frozen=True, slots=True)
 class HaFiles:
-    """One node's copy of the HA files in the cluster file system.
+    """One node's copy of the HA files in /etc/pve.
 
-    A file that does not exist is an empty configuration, proven by the listing of its directory.
+    A file counts as an empty configuration if the listing of its directory shows that it does not exist.
 
     Attributes:
-        clock: the node's own clock when they were read, in seconds since the epoch.
+        clock: the node's time when the files were read, in seconds since the epoch.
         present: the names of the files in ``/etc/pve/ha``.
-        agents: ``lrm_status`` by the name of the node in the cluster.
-        digests: SHA-256 of each configuration file that is there, by its name.
+        agents: each ``lrm_status``, by the node's name in the cluster.
+        digests: SHA-256 of each existing configuration file, by file name.
     """
 
     clock: float
@@ -73,20 +73,20 @@ class HaFiles:
 
     @property
     def observations(self) -> tuple[Seen[Any], ...]:
-        """Every file that is read for its content."""
+        """The observations of all files whose content is read."""
         single = (self.resources, self.groups, self.rules, self.manager, self.commands)
         return (*single, *(seen for _, seen in self.agents))
 
 
 @dataclass(frozen=True, slots=True)
 class Watchdog:
-    """The watchdog of one machine.
+    """The watchdog of one node.
 
-    While an HA daemon keeps it armed, the machine resets itself within a minute of losing quorum.
+    While an HA service keeps it armed, the node resets itself within a minute of losing quorum.
 
     Attributes:
-        driver: what the kernel calls the device; empty where there is none.
-        module: the one that the machine is told to load; empty where it is not told.
+        driver: the kernel's name for the device; empty if there is none.
+        module: the kernel module that is configured for the watchdog; empty if none is configured.
     """
 
     armed: bool
@@ -96,7 +96,7 @@ class Watchdog:
 
 @dataclass(frozen=True, slots=True)
 class HaUnits:
-    """What systemd says of the daemons: ``active``, ``inactive``, ``failed`` …"""
+    """The systemd state of the HA services, such as ``active``, ``inactive`` or ``failed``."""
 
     watchdog_mux: str
     crm: str
@@ -105,7 +105,7 @@ class HaUnits:
 
 @dataclass(frozen=True, slots=True)
 class Moving:
-    """A migration that runs on a node; its start is in seconds since the epoch by the node's clock."""
+    """A migration in progress on a node. *since* is its start in seconds since the epoch by the node's clock."""
 
     vmid: int
     since: int
@@ -113,9 +113,9 @@ class Moving:
 
 @dataclass(frozen=True, slots=True)
 class HaFailover:
-    """A guest that HA started again elsewhere, by the journal of the manager that did it.
+    """A guest that HA recovered on another node, according to the journal of the CRM that did so.
 
-    The time is in seconds since the epoch; nodes have their names in the cluster.
+    *at* is in seconds since the epoch. *source* and *target* are node names in the cluster.
     """
 
     at: float
@@ -126,9 +126,9 @@ class HaFailover:
 
 @dataclass(frozen=True, slots=True)
 class HaFacts:
-    """Everything one node says of HA; *clock* is its own, in seconds since the epoch.
+    """Everything that one node reports about HA. *clock* is the node's time in seconds since the epoch.
 
-    *failovers* begin with the oldest; None where the journal was not asked.
+    *failovers* is sorted oldest first, and is None if the journal was not requested.
     """
 
     clock: float
@@ -145,8 +145,8 @@ _ROOT = "/etc/pve"
 _CONFIGURATION = ("resources.cfg", "groups.cfg", "rules.cfg")
 _READ = (*_CONFIGURATION, "manager_status", "crm_commands", "lrm_status")
 
-# The listings prove which files are not there, so one that cannot be read ends the fragment: a pattern that nothing
-# matches stands for itself. fence.cfg can hold passwords and is never used by PVE: that it exists is all that is taken.
+# The listings prove which files do not exist, so an unreadable directory fails the source; a glob that matches nothing
+# expands to itself. fence.cfg can contain passwords and Proxmox VE never uses it, so only its existence is reported.
 _FILES = f"""\
 cd {_ROOT} || exit 3
 echo "clock $(date +%s.%N)"
@@ -202,7 +202,7 @@ _RECOVERED = re.compile(
 
 
 def ha(answers: Answers, *, history: bool) -> HaFacts:
-    """Return everything a node says of HA; the journal's share only where *history* was asked for."""
+    """Return everything that a node reports about HA; past failovers only if *history* is set."""
     return HaFacts(
         clock=answers.ended,
         files=files(answers),
@@ -214,7 +214,7 @@ def ha(answers: Answers, *, history: bool) -> HaFacts:
 
 
 def files(answers: Answers) -> Seen[HaFiles]:
-    """Return the node's copy of the HA files; a file that is not understood is a problem of its own."""
+    """Return the node's copy of the HA files. An unparsable file has its own problem and does not affect the others."""
     return answers.read_archive("ha-files", f"{_ROOT}/ha", _files)
 
 
@@ -265,17 +265,17 @@ def _files(stdout: bytes) -> HaFiles:
 
 
 def _unpack(archive: bytes) -> Mapping[str, _Stored]:
-    """Return the archive's files by their path below /etc/pve; no archive at all where there was no file to read."""
+    """Return the archive's files by their path below /etc/pve. *archive* is empty if there was no file to read."""
     if not archive:
         return {}
     found: dict[str, _Stored] = {}
     try:
         with tarfile.open(fileobj=io.BytesIO(archive), mode="r:") as tar:
             for member in tar:
-                held = tar.extractfile(member)
-                if held is not None:
-                    # A file that shrank while tar read it is filled up with zeros.
-                    content = held.read().rstrip(b"\0")
+                stream = tar.extractfile(member)
+                if stream is not None:
+                    # tar pads a file with zeros if it shrank while being read.
+                    content = stream.read().rstrip(b"\0")
                     digest = hashlib.sha256(content).hexdigest()
                     text = perl_text.decode_file(content)
                     found[member.name.removeprefix("./")] = _Stored(text, digest, int(member.mtime))
@@ -286,12 +286,12 @@ def _unpack(archive: bytes) -> Mapping[str, _Stored]:
 
 @lru_cache(maxsize=64)
 def _parsed(parser: Callable[[str], T], text: str) -> T:
-    """Return what *parser* makes of *text*. All nodes hold the same files: each is read once, not once per node."""
+    """Return ``parser(text)``. Cached, because all nodes have the same files."""
     return parser(text)
 
 
 def _seen(stored: Mapping[str, _Stored], name: str, parser: Callable[[str], T]) -> Seen[T]:
-    """Return the file's record; a configuration file that does not exist reads as an empty one."""
+    """Return the parsed file. A missing file is parsed as an empty one."""
     source = f"{_ROOT}/{name}"
     try:
         return Seen(source, _parsed(parser, stored.get(name, _NO_FILE).text))
@@ -334,15 +334,15 @@ def _moving(text: str) -> tuple[Moving, ...]:
 
 
 def _failovers(answers: Answers) -> Seen[tuple[HaFailover, ...]]:
-    """Return the recoveries in the journal; journalctl exits 1 without a word where nothing matches."""
+    """Return the recoveries in the journal. journalctl exits 1 without any output if nothing matches."""
     answer = answers.by_name.get("ha-journal")
     exits = (0,) if answer and answer.stderr.strip() else (0, 1)
 
     def parse(text: str) -> tuple[HaFailover, ...]:
         found = filter(None, map(_RECOVERED.match, text.splitlines()))
-        failovers = (HaFailover(float(one["at"]), one["sid"], one["source"], one["target"]) for one in found)
-        # Some releases of journalctl turn the order round where -g and -n come together.
-        return tuple(sorted(failovers, key=lambda one: one.at))
+        failovers = (HaFailover(float(match["at"]), match["sid"], match["source"], match["target"]) for match in found)
+        # Some releases of journalctl reverse the order if -g and -n are combined.
+        return tuple(sorted(failovers, key=lambda failover: failover.at))
 
     return answers.read("ha-journal", "journalctl -u pve-ha-crm", parse, exits=exits)
 

@@ -1,4 +1,4 @@
-"""HEALTH: configuration test, keys, names, services, link statistics and the log of the last hour."""
+"""A node's health: corosync's configuration test, keys, name resolution, services, link statistics and recent log."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pvefleet.facts.sources import Answers, Source
 
 @dataclass(frozen=True, slots=True)
 class ConfigTest:
-    """What ``corosync -t`` says of the node's corosync.conf: would a restart survive? If not, with its complaint."""
+    """The result of ``corosync -t``: whether corosync could restart with the node's file, and if not, the error."""
 
     valid: bool
     said: str
@@ -23,7 +23,7 @@ class ConfigTest:
 
 @dataclass(frozen=True, slots=True)
 class Resolved:
-    """What a name resolves to on a node, in order; no address where it does not resolve."""
+    """The addresses to which a name resolves on a node, in order; empty if it does not resolve."""
 
     name: str
     addresses: tuple[str, ...]
@@ -31,12 +31,12 @@ class Resolved:
 
 @dataclass(frozen=True, slots=True)
 class LinkDrop:
-    """A link that was reported down. Times are in seconds since the epoch, by the node's own clock.
+    """A link that corosync reported as down. Times are in seconds since the epoch by the node's clock.
 
     Attributes:
-        peer: node id of its other end.
-        at: None where a log without times was recorded.
-        back: when it was up again; None where the log does not say so.
+        peer: the node ID of the other end.
+        at: when the link went down; None in a recording whose log has no timestamps.
+        back: when the link came up again; None if the log does not show that.
     """
 
     peer: int
@@ -47,7 +47,7 @@ class LinkDrop:
 
 @dataclass(frozen=True, slots=True)
 class LinkTrouble:
-    """What corosync's log says of the last hour: links that were down and its own starts, the oldest first."""
+    """Link failures, retransmits and corosync starts in the log of the last hour, oldest first."""
 
     drops: tuple[LinkDrop, ...]
     retransmits: int
@@ -62,7 +62,7 @@ class HealthFacts:
         authkey: SHA-256 of /etc/corosync/authkey, in hex.
         names: the node's own name and every nodelist name, as this node resolves them.
         key_files: the files in which sshd looks for root's keys, in order.
-        synchronised: is the clock kept by NTP, by the kernel's own word?
+        synchronised: whether the kernel reports that the clock is synchronized by NTP.
     """
 
     conf_test: Seen[ConfigTest]
@@ -84,8 +84,8 @@ _LINK = re.compile(r"host: (\d+) link: (\d+) is (down|up)")
 CONF_TEST = Source("conf-test", "corosync -t -c /etc/corosync/corosync.conf", 4)
 AUTHKEY = Source("authkey", "sha256sum /etc/corosync/authkey", 2, quick=True)
 COROSYNC_VERSION = Source("corosync-version", "corosync -v", 2, quick=True)
-# The nodelist's names come from the local copy: it can be read without pmxcfs. Where all of them have addresses, these
-# come in the order of the names: each name's first with three words.
+# The nodelist names come from the local corosync.conf, which is readable without pmxcfs. If all names resolve, getent
+# prints the addresses in the order of the names, and the first line for each name has three columns.
 _RESOLVE = r"""
 read -r own </proc/sys/kernel/hostname
 set -- ${own%%.*} $(sed -n 's/^[[:space:]]*name:[[:space:]]*//p' /etc/corosync/corosync.conf 2>/dev/null)
@@ -101,7 +101,7 @@ for n; do echo "$n" $(getent ahosts "$n" | awk '!seen[$1]++ {print $1}'); done
 """
 NAMES = Source("names", _RESOLVE, 4)
 NTP = Source("ntp", "timedatectl show -p NTPSynchronized --value", 4)
-# Without that file, as an older release leaves it, the others go by files of their own.
+# Older releases do not have this file, and the other nodes then use their own known_hosts files.
 _HOST_KEYS = """
 [ -e /etc/pve/local/ssh_known_hosts ] || exit 0
 awk 'FILENAME ~ /known_hosts$/ {print "known", $2, $3; next} {print "own", $1, $2}' \\
@@ -128,7 +128,7 @@ SOURCES = (
 
 
 def health(answers: Answers) -> HealthFacts:
-    """Return everything the checks look at on one node."""
+    """Return the health facts of one node."""
     return HealthFacts(
         conf_test=conf_test(answers),
         corosync_version=corosync_version(answers),
@@ -143,12 +143,12 @@ def health(answers: Answers) -> HealthFacts:
 
 
 def conf_test(answers: Answers) -> Seen[ConfigTest]:
-    """Return what ``corosync -t`` says of the node's own file."""
+    """Return the result of ``corosync -t`` for the node's local corosync.conf."""
 
     def verdict(_text: str) -> ConfigTest:
         answer = answers.by_name["conf-test"]
-        said = answer.stderr.decode("utf-8", "replace").strip().splitlines()
-        return ConfigTest(True, "") if answer.exit == 0 else ConfigTest(False, " ".join(said[:3]))
+        error_lines = answer.stderr.decode("utf-8", "replace").strip().splitlines()
+        return ConfigTest(True, "") if answer.exit == 0 else ConfigTest(False, " ".join(error_lines[:3]))
 
     absent = ("Can't read file",)
     return answers.read("conf-test", "corosync -t", verdict, exits=(0, _CONF_INVALID), absent=absent)
@@ -160,24 +160,24 @@ def authkey(answers: Answers) -> Seen[str]:
 
 
 def corosync_version(answers: Answers) -> Seen[str]:
-    """Return the version of corosync that is installed."""
+    """Return the installed version of corosync."""
     return answers.read("corosync-version", "corosync -v", _version)
 
 
 def names(answers: Answers) -> Seen[tuple[Resolved, ...]]:
-    """Return what the node's own name, which comes first, and those of its nodelist resolve to there."""
+    """Return how the node resolves its own name, which comes first, and the names in its nodelist."""
     return answers.read("names", "getent ahosts", _names)
 
 
 def synchronised(answers: Answers) -> Seen[bool]:
-    """Return whether NTP keeps the clock, by the kernel's own word."""
+    """Return whether the kernel reports that the clock is synchronized by NTP."""
     return answers.read("ntp", "timedatectl", _synchronised)
 
 
 def host_key_known(answers: Answers) -> Seen[bool] | None:
-    """Return whether the others know the machine by a host key that it has; None where that was not asked for.
+    """Return whether the other nodes know one of this node's host keys, or None if that was not requested.
 
-    Proxmox VE's migrations and replication go by ``/etc/pve/nodes/NAME/ssh_known_hosts`` alone.
+    Proxmox VE's migration and replication use only ``/etc/pve/nodes/NAME/ssh_known_hosts``.
     """
     if HOST_KEY_SOURCE.name not in answers.by_name:
         return None
@@ -187,10 +187,10 @@ def host_key_known(answers: Answers) -> Seen[bool] | None:
 def _host_key_known(text: str) -> bool:
     keys: dict[str, set[str]] = {"own": set(), "known": set()}
     for line in text.splitlines():
-        whose, _, key = line.partition(" ")
-        if whose not in keys:
+        label, _, key = line.partition(" ")
+        if label not in keys:
             raise ParseError("host-key", "expected a host key or a known_hosts entry", excerpt=line[:80])
-        keys[whose].add(key)
+        keys[label].add(key)
     return not keys["known"] or bool(keys["own"] & keys["known"])
 
 
@@ -202,7 +202,7 @@ def _version(text: str) -> str:
 
 
 def digest(text: str) -> str:
-    """Read what ``sha256sum`` prints of one file."""
+    """Parse the output of ``sha256sum`` for one file."""
     match = re.match(r"([0-9a-f]{64})\s", text)
     if match is None:
         raise ParseError("sha256sum", "expected a SHA-256 digest", excerpt=text[:80])
@@ -238,8 +238,8 @@ def _trouble(text: str) -> LinkTrouble:
                 down[link] = len(drops)
                 drops.append(LinkDrop(*link, at))
             elif link in down:
-                place = down.pop(link)
-                drops[place] = replace(drops[place], back=at)
+                index = down.pop(link)
+                drops[index] = replace(drops[index], back=at)
         elif "Retransmit List" in line:
             retransmits += 1
         elif at is not None:
@@ -255,10 +255,10 @@ def _key_files(text: str) -> tuple[str, ...]:
 
 
 def _synchronised(text: str) -> bool:
-    word = text.strip()
-    if word not in ("yes", "no"):
+    value = text.strip()
+    if value not in ("yes", "no"):
         raise ParseError("timedatectl", "expected yes or no", excerpt=text[:80])
-    return word == "yes"
+    return value == "yes"
 
 
 HOST_KEY = Section("host-key", (HOST_KEY_SOURCE,))

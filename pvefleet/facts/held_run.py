@@ -1,4 +1,4 @@
-"""RUNS: the change of this tool that holds the node's lease, and what its journal said last. Mostly there is none."""
+"""The run that holds a node's lease, if any, and the latest state in its journal."""
 
 from __future__ import annotations
 
@@ -14,24 +14,24 @@ from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 FOLDER = "/var/lib/pvefleet"
-"""Where a node keeps its lease and the journals of runs."""
+"""The directory in which a node keeps its lease and the run journals."""
 
 
 @dataclass(frozen=True, slots=True)
 class HeldRun:
-    """A run as one node that holds its lease knows it. What comes from its header is empty without one.
+    """A run as seen on one node whose lease it holds. Fields from the run's header are empty if that is missing.
 
     Attributes:
-        run: its name.
-        owner: who has it, as ``user@host``.
-        cluster: the cluster that the lease was taken in.
-        procedure: what an operator typed.
-        started: when, UTC ISO 8601 text.
-        nodes: the nodes that hold its lease until it is over.
-        state: the journal's last word on the run itself, such as ``paused``; ``taken`` while a process has it.
-        at: when that was said, UTC ISO 8601 text.
-        quiet: seconds since anything was written about it here.
-        acts: does a command of it run on the node right now?
+        run: the run ID.
+        owner: the lease holder, as ``user@host``.
+        cluster: the cluster in which the lease was taken.
+        procedure: the name of the command that the operator ran.
+        started: the start time, as UTC ISO 8601 text.
+        nodes: the nodes on which the run holds a lease until it ends.
+        state: the latest state of the run in its journal, such as ``paused``; ``taken`` while a process drives it.
+        at: when that state was recorded, as UTC ISO 8601 text.
+        quiet: seconds since anything about the run was written on this node.
+        acts: whether one of the run's commands is running on the node now.
     """
 
     run: str
@@ -48,7 +48,7 @@ class HeldRun:
 
 _NAME = "held-run"
 
-# The header may have the names of thousands of guests in it: what nobody asks for here stays there.
+# The options and the premise in the header may name thousands of guests. They are not needed, so they are not sent.
 _READ = rf"""
 cd {FOLDER} 2>/dev/null && [ -s lease ] || exit 0
 echo "lease $(cat lease)"
@@ -78,7 +78,7 @@ SOURCES = (Source(_NAME, _READ, 3, quick=True),)
 
 
 def held_run(answers: Answers) -> Seen[HeldRun | None]:
-    """Return the run that holds the node's lease; None where nobody does."""
+    """Return the run that holds the node's lease. The value is None if the lease is free."""
     return answers.read(_NAME, f"{FOLDER}/lease", _parse)
 
 
@@ -89,7 +89,7 @@ def _parse(text: str) -> HeldRun | None:
     if "lease" not in found or not found.get("quiet", "").lstrip("-").isdecimal():
         raise ParseError(_NAME, "expected the lease of a run", excerpt=text[:80])
     run, _, owner, cluster = [*found["lease"].split("\t"), "", "", ""][:4]
-    header, said = _object(found.get("header", "")), _object(found.get("said", ""))
+    header, last_entry = _object(found.get("header", "")), _object(found.get("said", ""))
     return HeldRun(
         run=run,
         owner=owner,
@@ -99,13 +99,13 @@ def _parse(text: str) -> HeldRun | None:
         procedure=str(header.get("procedure", "")),
         started=str(header.get("started", "")),
         nodes=tuple(map(str, header.get("nodes", ()))),
-        state=str(said.get("phase", "")),
-        at=str(said.get("at", "")),
+        state=str(last_entry.get("phase", "")),
+        at=str(last_entry.get("at", "")),
     )
 
 
 def _object(text: str) -> dict[str, Any]:
-    """Return what a line of JSON holds; nothing where a full disk or a power cut has left a part of it."""
+    """Parse a JSON object. Return an empty one if a full disk or a power failure has truncated the line."""
     with suppress(ValueError, RecursionError):
         found = json.loads(text)
         if isinstance(found, dict):

@@ -1,4 +1,4 @@
-"""The storage ``local``, which Proxmox VE has on every node, whatever storage.cfg says of it."""
+"""The storage ``local``, which Proxmox VE provides on every node regardless of storage.cfg."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ IMPLIED = Storage(
     shared=None,
     options=(("path", _PATH),),
 )
-"""What it is where storage.cfg does not have it, or is not there at all."""
+"""The definition of ``local`` if storage.cfg lacks it or does not exist."""
 
 
 def with_local(storages: Sequence[Storage]) -> tuple[Storage, ...]:
-    """Return the storages of a storage.cfg as Proxmox VE takes them: ``local`` is that folder, on all nodes."""
-    own = next((one for one in storages if one.id == IMPLIED.id), None)
+    """Return *storages* as Proxmox VE interprets them: ``local`` is always /var/lib/vz, on all nodes."""
+    own = next((storage for storage in storages if storage.id == IMPLIED.id), None)
     if own is None or own.type != IMPLIED.type or own.get("path") not in (None, "", _PATH):
-        return (IMPLIED, *(one for one in storages if one is not own))
-    place = () if own.get("path") else (("path", _PATH),)
-    meant = replace(own, nodes=(), options=(*place, *(pair for pair in own.options if pair[0] != "nodes")))
-    return tuple(meant if one is own else one for one in storages)
+        return (IMPLIED, *(storage for storage in storages if storage is not own))
+    path_option = () if own.get("path") else (("path", _PATH),)
+    effective = replace(own, nodes=(), options=(*path_option, *(pair for pair in own.options if pair[0] != "nodes")))
+    return tuple(effective if storage is own else storage for storage in storages)

@@ -1,4 +1,4 @@
-"""MACHINE: the machine's own name, boot, age, clock and PVE version."""
+"""A node's hostname, boot ID, uptime, clock and Proxmox VE version."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from pvefleet.facts.sources import Answers, Source
 
 @dataclass(frozen=True, slots=True)
 class Machine:
-    """Who the machine says it is. All times are in seconds.
+    """The identity and clock of a node. All times are in seconds.
 
     Attributes:
-        clock: its own time when it was read, since the epoch.
-        clock_offset: its clock minus ours, at best knowledge.
-        clock_doubt: how far off that may be: half of the round trip.
+        clock: the node's time when it was read, since the epoch.
+        clock_offset: the best estimate of the node's clock minus the local clock.
+        clock_doubt: the maximum error of that estimate, which is half of the round trip.
     """
 
     hostname: str
@@ -30,7 +30,7 @@ class Machine:
     clock_doubt: float
 
 
-# pveversion loads half of Proxmox VE's perl for this line: 0.4 s of a processor. What it prints stands in a small file.
+# pveversion loads half of Proxmox VE's Perl modules, 0.4 s of CPU time, to print a version that is in one small file.
 _VERSION = """\
 text=$(sed -n "/^sub version_text/,/^}/ s/.*return '\\([^']*\\)'.*/\\1/p" /usr/share/perl5/PVE/pvecfg.pm 2>/dev/null)
 case $text in
@@ -51,19 +51,19 @@ SOURCES = (
 
 
 def machine(answers: Answers, *, sent: float, received: float) -> Seen[Machine]:
-    """Return who the machine says it is.
+    """Return the node's identity and clock.
 
-    Our clock was read before the script was *sent* and after its last byte was *received*, the node's twice in between:
-    that bounds the difference from both sides.
+    The local clock was read before the script was *sent* and after its last byte was *received*, and the node's clock
+    twice in between. That bounds the offset from both sides.
     """
-    most, least = answers.began - sent, answers.ended - received
-    offset, doubt = (most + least) / 2, abs(most - least) / 2
+    upper_bound, lower_bound = answers.began - sent, answers.ended - received
+    offset, uncertainty = (upper_bound + lower_bound) / 2, abs(upper_bound - lower_bound) / 2
 
     def parse(text: str) -> Machine:
         lines = text.splitlines()
         try:
             hostname, boot_id, uptime = lines
-            return Machine(hostname, boot_id, float(uptime.split()[0]), answers.began, offset, doubt)
+            return Machine(hostname, boot_id, float(uptime.split()[0]), answers.began, offset, uncertainty)
         except (ValueError, IndexError):
             raise ParseError("machine", "expected host name, boot id and uptime", excerpt=text[:80]) from None
 
@@ -71,18 +71,18 @@ def machine(answers: Answers, *, sent: float, received: float) -> Seen[Machine]:
 
 
 def not_root(answers: Answers, name: str) -> Unreachable | None:
-    """Return that the node called *name* was not asked as root; None where it was, or an older recording says nothing.
+    """Return an error if the login on node *name* is not root; None if it is, or if a recording lacks the UID.
 
-    Proxmox VE's files, corosync and the guests are root's: what another user sees is not what there is.
+    Only root can read Proxmox VE's files, corosync and the guests, so another user would get misleading facts.
     """
     uid = answers.by_name["uid"].stdout.decode("ascii", "replace").strip() if "uid" in answers.by_name else ""
     if not uid.isdecimal() or uid == "0":
         return None
-    why = f"the login on {name} has UID {uid}, but reading the cluster state requires root"
+    message = f"the login on {name} has UID {uid}, but reading the cluster state requires root"
     hint = "log in as root, or allow this user to run sudo without a password"
-    return Unreachable(name, why, reason=UnreachableReason.NOT_ROOT, hint=hint)
+    return Unreachable(name, message, reason=UnreachableReason.NOT_ROOT, hint=hint)
 
 
 def version(answers: Answers) -> Seen[PveVersion]:
-    """Return what ``pveversion`` says."""
+    """Return the Proxmox VE version, as ``pveversion`` prints it."""
     return answers.read("pveversion", "pveversion", pveversion.read)

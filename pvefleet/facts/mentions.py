@@ -1,4 +1,4 @@
-"""MENTIONS: every line of the cluster's configuration that names a node, and Ceph's services on the node itself."""
+"""Every line of the cluster configuration that names a node, and the Ceph services on the node itself."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ class Mention:
     """One line that names a node.
 
     Attributes:
-        file: below /etc/pve.
-        section: the line that begins the section it stands in; empty outside of any.
-        text: the line; of a key, nothing but whose it is.
+        file: the path below /etc/pve.
+        section: the header of the section that contains the line; empty outside any section.
+        text: the line; for an SSH key, only the part that names its owner.
     """
 
     file: str
@@ -26,7 +26,7 @@ class Mention:
     text: str
 
     def names(self, pve_name: str) -> bool:
-        """Is this the name, and not part of a longer one?"""
+        """Return whether the line contains *pve_name*, other than as part of a longer name."""
         return re.search(rf"(?<![A-Za-z0-9-]){re.escape(pve_name)}(?![A-Za-z0-9-])", self.text) is not None
 
 
@@ -38,7 +38,7 @@ class Mentions:
     lines: tuple[Mention, ...]
 
 
-# Of a key's line its comment alone is taken, and of a known host's the names: neither is a secret.
+# Only the comment of an authorized key and the host names of a known_hosts line are sent; neither is secret.
 _MENTIONS = r"""cd /etc/pve || exit 3
 folders=$(ls nodes) || exit 3
 for name in $folders; do echo "folder $name"; done
@@ -48,7 +48,7 @@ for file in *.cfg ha/*.cfg sdn/*.cfg mapping/*.cfg vzdump.cron ceph.conf priv/au
   nodes/*/host.fw; do
   [ ! -f "$file" ] || set -- "$@" "$file"
 done
-# Thousands of guests may have one each: they are added at once.
+# Thousands of guests may have a firewall file each, so these are added in one step.
 case $(echo firewall/*.fw) in *"*"*) ;; *) set -- "$@" firewall/*.fw ;; esac
 [ $# -gt 0 ] && [ -n "$folders" ] || exit 0
 exec awk -v names="$(echo $names $folders)" '
@@ -71,7 +71,7 @@ SOURCES = (
 
 
 def mentions(answers: Answers) -> Seen[Mentions]:
-    """Return what names nodes in the node's copy of the cluster's configuration."""
+    """Return the references to nodes in this node's copy of the cluster configuration."""
     return answers.read("mentions", "/etc/pve", _mentions)
 
 

@@ -1,4 +1,4 @@
-"""What one node knows of its cluster's nodes, for whoever has no hosts.toml yet. It needs neither quorum nor peers."""
+"""Discover a cluster's nodes from one of them, before hosts.toml exists. This needs neither quorum nor other nodes."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from pvefleet.facts.cluster import NodeReading, facts_script
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.sources import Answers, Source
 
-# Each node's file holds the keys by which the others know it.
+# Each node's file holds the host keys by which the other nodes know it.
 _HOST_KEYS = """\
 cd /etc/pve/nodes && awk '/^[^#@]/ && NF > 2 {split(FILENAME, at, "/"); print at[1], $2, $3}' */ssh_known_hosts
 """
-# Only the address: who may log in there is nobody's to read.
+# Read only the address of the BMC, never its accounts.
 _BMC = """\
 command -v ipmitool >/dev/null || exit 0
 ipmitool lan print 2>/dev/null | sed -n 's/^IP Address  *: *//p'
@@ -27,8 +27,8 @@ _NO_ADDRESS = ("", "0.0.0.0")
 
 SOURCES = (
     *machine.SOURCES,
-    *(one for one in corosync.QUORUM_SOURCES if one.name in ("conf-local", "conf-cluster")),
-    *(one for one in pmxcfs.SOURCES if one.name == "members"),
+    *(source for source in corosync.QUORUM_SOURCES if source.name in ("conf-local", "conf-cluster")),
+    *(source for source in pmxcfs.SOURCES if source.name == "members"),
     Source("host-keys", _HOST_KEYS, 2, needs_pmxcfs=True, quick=True),
     Source("bmc", _BMC, 4),
 )
@@ -40,8 +40,8 @@ class Neighbour:
     """A node of the cluster.
 
     Attributes:
-        links: corosync's addresses, by the link's number.
-        ip: what its name resolves to there; empty where that is not known.
+        links: the corosync addresses, by link number.
+        ip: the address to which the node's name resolves in the cluster; empty if it is unknown.
     """
 
     name: str
@@ -51,15 +51,15 @@ class Neighbour:
 
 @dataclass(frozen=True, slots=True)
 class Neighbours:
-    """What one node says.
+    """What one node reports about its cluster.
 
     Attributes:
-        name: its own name.
-        cluster: the cluster's; empty where it is in none.
-        config_version: of the corosync.conf that this comes from.
-        nodes: every node of that, itself included.
-        host_keys: those by which it knows each node: type and base64.
-        bmc: the address of its own controller; empty where it does not know one.
+        name: the node's own name.
+        cluster: the cluster's name; empty for a standalone node.
+        config_version: the version of the corosync.conf that was used.
+        nodes: every node in that file, including this one.
+        host_keys: the known host keys of each node, as type and base64.
+        bmc: the address of this node's BMC; empty if it is unknown.
     """
 
     name: str
@@ -71,13 +71,13 @@ class Neighbours:
 
 
 def neighbours(reading: NodeReading, asked: str) -> Neighbours:
-    """Return what a node says that was *asked* under this name.
+    """Parse the reading of the node that was contacted under the name *asked*.
 
     Raises:
-        Refused: it is no Proxmox VE.
-        Unreachable: we are not root there.
-        NotUnderstood: its corosync.conf cannot be read.
-        TimedOut: its name or its corosync.conf did not arrive in time, so its cluster is unknown.
+        Refused: the host is not a Proxmox VE node.
+        Unreachable: the login is not root.
+        NotUnderstood: its corosync.conf cannot be parsed.
+        TimedOut: reading its hostname or its corosync.conf timed out, so its cluster is unknown.
     """
     answers = reading.answers
     if error := machine.not_root(answers, asked):
@@ -85,11 +85,11 @@ def neighbours(reading: NodeReading, asked: str) -> Neighbours:
     if machine.version(answers).kind is ProblemKind.ABSENT:
         hint = "specify the address of a cluster node"
         raise Refused(f"{asked} is not a Proxmox VE node: pveversion was not found", hint=hint)
-    itself = machine.machine(answers, sent=reading.sent, received=reading.received)
-    _require_no_timeout(asked, reading, itself)
-    if itself.value is None:
+    host = machine.machine(answers, sent=reading.sent, received=reading.received)
+    _require_no_timeout(asked, reading, host)
+    if host.value is None:
         raise NotUnderstood(f"the hostname of {asked} could not be read")
-    name = node_name(itself.value.hostname)
+    name = node_name(host.value.hostname)
     files = (corosync.conf_cluster(answers), corosync.conf_local(answers))
     confs = [seen.value.conf for seen in files if seen.value]
     if not confs:
@@ -98,9 +98,9 @@ def neighbours(reading: NodeReading, asked: str) -> Neighbours:
             if problem.kind is ProblemKind.NOT_UNDERSTOOD:
                 raise NotUnderstood(f"corosync.conf on {asked} could not be parsed: {problem.message}")
         return Neighbours(name, bmc=_bmc(answers))
-    conf = max(confs, key=lambda one: one.config_version)
+    conf = max(confs, key=lambda candidate: candidate.config_version)
     members = pmxcfs.members(answers).value
-    ips = {one.name: one.ip or "" for one in members.nodes} if members else {}
+    ips = {member.name: member.ip or "" for member in members.nodes} if members else {}
     return Neighbours(
         name=name,
         cluster=conf.cluster_name,
@@ -131,6 +131,6 @@ def _host_keys(text: str) -> Mapping[str, tuple[str, ...]]:
 
 
 def _bmc(answers: Answers) -> str:
-    said = answers.read("bmc", "ipmitool lan print", str.strip).value or ""
-    address = said.partition("\n")[0].strip()
+    output = answers.read("bmc", "ipmitool lan print", str.strip).value or ""
+    address = output.partition("\n")[0].strip()
     return "" if address in _NO_ADDRESS else address

@@ -1,4 +1,4 @@
-"""NEXT_BOOT: the kernel that runs and those that could be booted; and does whoever looks stand on the node itself?"""
+"""The running kernel, the bootable kernels, and whether the SSH session comes from the node itself."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from pvefleet.facts.sources import Answers, Source
 
 @dataclass(frozen=True, slots=True)
 class NextBoot:
-    """What a node's next boot would bring.
+    """The facts that matter for a node's next boot.
 
     Attributes:
-        running: the kernel that runs.
-        installed: every kernel that is there.
-        pinned: the one that ``proxmox-boot-tool kernel pin`` has chosen; empty where none is.
-        asked_from_here: does the login that asks come from the node itself? It would end with the node.
+        running: the running kernel.
+        installed: all installed kernels.
+        pinned: the kernel chosen with ``proxmox-boot-tool kernel pin``; empty if there is none.
+        asked_from_here: whether the SSH client runs on the node itself, and so would end with a reboot.
     """
 
     running: str
@@ -29,18 +29,18 @@ class NextBoot:
 
     @property
     def kernel(self) -> str:
-        """The kernel that would be booted: the pinned one if it is there, else the newest."""
+        """The kernel that would be booted: the pinned one if it is installed, otherwise the newest."""
         if self.pinned in self.installed:
             return self.pinned
         return max(self.installed, key=age, default=self.running)
 
 
 def age(kernel: str) -> tuple[int, ...]:
-    """Return what sorts kernels by age: ``6.8.12-9-pve`` before ``6.14.11-4-pve``."""
+    """Return a key that sorts kernels by version: ``6.8.12-9-pve`` before ``6.14.11-4-pve``."""
     return tuple(map(int, re.findall(r"[0-9]+", kernel)))
 
 
-# What is pinned for the next boot alone comes before what is pinned for good.
+# A pin for the next boot takes precedence over a permanent pin.
 _READ = """\
 read -r kernel </proc/sys/kernel/osrelease && echo "running $kernel"
 for file in /boot/vmlinuz-*; do [ ! -e "$file" ] || echo "installed ${file#/boot/vmlinuz-}"; done
@@ -55,20 +55,22 @@ SOURCES = (Source("next-boot", _READ, 2, quick=True),)
 
 
 def next_boot(answers: Answers) -> Seen[NextBoot]:
-    """Return what the node's next boot would bring."""
+    """Return the node's kernels, and whether the SSH session comes from the node itself."""
     return answers.read("next-boot", "/boot", _parse)
 
 
 def _parse(text: str) -> NextBoot:
-    said: dict[str, list[str]] = {"running": [], "installed": [], "pinned": [], "here": []}
+    by_label: dict[str, list[str]] = {"running": [], "installed": [], "pinned": [], "here": []}
     for line in text.splitlines():
-        what, _, kernel = line.partition(" ")
-        if what not in said:
+        label, _, kernel = line.partition(" ")
+        if label not in by_label:
             raise ParseError("next-boot", "unexpected line", excerpt=line[:80])
-        said[what].append(kernel)
-    if len(said["running"]) != 1:
+        by_label[label].append(kernel)
+    if len(by_label["running"]) != 1:
         raise ParseError("next-boot", "expected the version of the running kernel", excerpt=text[:80])
-    return NextBoot(said["running"][0], tuple(said["installed"]), "".join(said["pinned"][:1]), bool(said["here"]))
+    return NextBoot(
+        by_label["running"][0], tuple(by_label["installed"]), "".join(by_label["pinned"][:1]), bool(by_label["here"])
+    )
 
 
 NEXT_BOOT = ParsedSection("next-boot", SOURCES, next_boot, notes_only=True)

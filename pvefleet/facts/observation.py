@@ -1,4 +1,4 @@
-"""What one look at one source gave: a value, or the reason why there is none. Never a default in place of either."""
+"""The result of reading one source: a value, or the reason why there is none. A default never replaces either."""
 
 from __future__ import annotations
 
@@ -10,29 +10,29 @@ from typing import Any, Generic, TypeVar
 T = TypeVar("T")
 
 NOT_KEPT = "not included in the saved file"
-"""Why a black box or a backup gives no answer."""
+"""The message for a source that a black box or a backup does not contain."""
 
 
 class ProblemKind(StrEnum):
     """Why a source gave no value."""
 
     NOT_READ = "not-read"
-    """The node was not reached, or its answer broke off before this source."""
+    """The node was not reached, or its response ended before this source."""
     TIMED_OUT = "timed-out"
-    """The command or file did not answer within its time: a frozen daemon, a hung mount."""
+    """The command or file did not respond within its timeout, as with a frozen daemon or a hung mount."""
     ABSENT = "absent"
-    """The file or command does not exist there."""
+    """The file or command does not exist on the node."""
     FAILED = "failed"
     """The command ran and reported an error of its own."""
     NOT_UNDERSTOOD = "not-understood"
-    """The output is not what the parser knows; the parser's reason is in the message."""
+    """The output could not be parsed; the message has the parser's reason."""
     SKIPPED = "skipped"
-    """It was not tried, because something it rests on did not answer."""
+    """The source was not run, because something that it depends on did not respond."""
 
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """Why there is no value: the class of reason, and one line by the node or the parser."""
+    """Why a source has no value: the kind of problem, and a one-line message from the node or the parser."""
 
     kind: ProblemKind
     message: str
@@ -40,7 +40,7 @@ class Problem:
 
 @dataclass(frozen=True, slots=True)
 class Seen(Generic[T]):
-    """A value, or the problem that stands in its place; *source* is the native command or file that was read."""
+    """An observation: a value, or the problem that prevented it. *source* is the command or file that was read."""
 
     source: str
     value: T | None = None
@@ -48,7 +48,7 @@ class Seen(Generic[T]):
 
     @property
     def kind(self) -> ProblemKind | None:
-        """The kind of problem, or None where a value was read."""
+        """The kind of problem, or None if a value was read."""
         return self.problem.kind if self.problem else None
 
 
@@ -63,7 +63,7 @@ class Composite:
 
 
 def observations_in(record: object) -> Iterator[Seen[Any]]:
-    """Yield *record* if it is an observation, else every observation in its fields and in their fields."""
+    """Yield *record* if it is an observation, and otherwise every observation in its fields, recursively."""
     if isinstance(record, Seen):
         yield record
     elif isinstance(record, Composite):

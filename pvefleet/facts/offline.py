@@ -1,4 +1,4 @@
-"""``--offline``: a black box or a backup in the place of the nodes. What it does not hold counts as not read."""
+"""``--offline``: read a black box or a backup instead of the nodes. Anything that it lacks counts as not read."""
 
 from __future__ import annotations
 
@@ -33,14 +33,14 @@ _TYPES = {"qemu-server": "qemu", "lxc": "lxc"}
 
 
 def load(path: Path) -> tuple[RawFacts, Asked, str]:
-    """Return the look that *path* amounts to, what was asked for then, and in words what it is."""
+    """Return the raw facts in *path*, the options with which they were recorded, and a description of the file."""
     try:
         box = path / "blackbox.zip" if (path / "blackbox.zip").exists() else path
         if zipfile.is_zipfile(box):
             with limits.open_zip(box) as archive:
                 inside = zipfile.Path(archive)
                 return recording.load(inside, frozenset()), recording.asked(inside), "black box"
-        look = _of_backup(_files(path))
+        raw_facts = _of_backup(_files(path))
     except OSError as error:
         raise UsageError(f"cannot read {path}: {error.strerror or error}") from error
     except (
@@ -56,11 +56,11 @@ def load(path: Path) -> tuple[RawFacts, Asked, str]:
         hint = "decrypt the file first, with the openssl command that cluster.backup printed"
         message = f"{path} is incomplete, or is not a black box or the configuration backup of a node"
         raise UsageError(message, hint=hint if path.suffix == ".enc" else "") from error
-    return look, Asked(look.nodes), f"backup of {look.here}"
+    return raw_facts, Asked(raw_facts.nodes), f"backup of {raw_facts.here}"
 
 
 def _files(path: Path) -> dict[str, bytes]:
-    """Return the files of a backup: its folder on a node, or what ``cluster.backup --to`` has fetched."""
+    """Return the files of a backup: its directory on a node, or the archive that ``cluster.backup --to`` fetched."""
     files: dict[str, bytes] = {}
     total = 0
     for name, size, read in _needed_files(path):
@@ -87,31 +87,31 @@ def _needed_files(path: Path) -> Iterator[tuple[str, int, Callable[[], bytes]]]:
 
 
 def _of_backup(files: Mapping[str, bytes]) -> RawFacts:
-    about = limits.json_object(files["manifest.json"])
-    if about["format"] != 1:
-        raise UsageError(f"cannot read the backup: it was created by a newer pvefleet (format {about['format']})")
-    made = datetime.strptime(about["name"][:15], "%Y%m%d-%H%M%S").replace(tzinfo=UTC)
-    node, at = str(about["node"]), made.timestamp()
+    manifest = limits.json_object(files["manifest.json"])
+    if manifest["format"] != 1:
+        raise UsageError(f"cannot read the backup: it was created by a newer pvefleet (format {manifest['format']})")
+    made = datetime.strptime(manifest["name"][:15], "%Y%m%d-%H%M%S").replace(tzinfo=UTC)
+    node, at = str(manifest["node"]), made.timestamp()
     pve = {name.removeprefix(_PVE): data for name, data in files.items() if name.startswith(_PVE)}
-    said = {"conf-local": files.get("etc/corosync/corosync.conf"), **dict(_said(pve, node, int(at)))}
-    said["pveversion"] = str(about["pve"]).encode() or None
+    outputs = {"conf-local": files.get("etc/corosync/corosync.conf"), **dict(_said(pve, node, int(at)))}
+    outputs["pveversion"] = str(manifest["pve"]).encode() or None
     answers = Answers(
-        {name: Answer(0, data, b"") for name, data in said.items() if data is not None}, at, at, missing=NOT_KEPT
+        {name: Answer(0, data, b"") for name, data in outputs.items() if data is not None}, at, at, missing=NOT_KEPT
     )
     outcome = Outcome(node, NodeReading(answers, at, at), None, 0.0, "backup")
     return RawFacts("", f"{made:%Y-%m-%dT%H:%M:%SZ}", 1.0, node, frozenset(), ((node, node),), (outcome,))
 
 
 def _said(pve: Mapping[str, bytes], node: str, at: int) -> Iterator[tuple[str, bytes | None]]:
-    """Yield what the sources that read nothing but /etc/pve would have printed, by their names."""
+    """Yield the name of each source that reads only /etc/pve, and the output that it would have printed."""
     guests = [found for found in map(_GUEST.fullmatch, pve) if found]
-    owners = {one[3]: {"node": one[1], "type": _TYPES[one[2]], "version": 1} for one in guests}
+    owners = {match[3]: {"node": match[1], "type": _TYPES[match[2]], "version": 1} for match in guests}
     ha = {f"./{name}": data for name, data in pve.items() if _HA.fullmatch(name)}
     listed = "".join(f"file {name}\n" for name in ha).encode()
     options = _lines(pve.get("datacenter.cfg", b""), b"ha:", b"crs:")
     yield "conf-cluster", pve.get("corosync.conf")
     yield "vmlist", json.dumps({"version": 1, "ids": owners}).encode()
-    configs = _tar({one[0]: pve[one[0]] for one in guests}, at)
+    configs = _tar({match[0]: pve[match[0]] for match in guests}, at)
     yield "guest-configs", f"everything {node}\n".encode() + zlib.compress(configs, 1, wbits=31)
     yield "guest-pools", _lines(pve.get("user.cfg", b""), b"pool:")
     yield "guest-ha", pve.get("ha/resources.cfg", b"")

@@ -1,4 +1,4 @@
-"""PACKAGES and UPGRADE: how far the node's packages are, and what ``apt-get dist-upgrade`` would do to them."""
+"""The state of a node's packages, and what ``apt-get dist-upgrade`` would do."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ from pvefleet.facts.sources import Answers, Source
 
 BASE = "/var/lib/pvefleet"
 LISTS_READ = f"{BASE}/package-lists"
-"""Has how often we have read the package lists anew. It is written right after that."""
+"""Counts pvefleet's runs of ``apt-get update``. It is written right after each of them."""
 UPGRADED = f"{BASE}/packages-upgraded"
-"""Has the number that the above had when all packages were upgraded last, with nothing left to do."""
+"""Holds the value of that counter at the last upgrade that left no package to upgrade."""
 
 
 @dataclass(frozen=True, slots=True)
 class PackageState:
-    """How far a node's packages are.
+    """The state of a node's packages.
 
     Attributes:
-        lists_read: how often we have read the package lists anew.
-        upgraded: after which of these all packages were upgraded last; 0: never.
-        half_done: packages that are neither installed nor gone, ``dpkg`` for one that was interrupted.
-        kept: configuration files that were changed here and kept since the lists were read; the packages' own versions
-            stand beside them.
+        lists_read: how often pvefleet has run ``apt-get update``.
+        upgraded: the value of *lists_read* at the last complete upgrade; 0 if there was none.
+        half_done: packages that are neither installed nor removed, and ``dpkg`` if dpkg was interrupted.
+        kept: locally modified configuration files that were kept since the last ``apt-get update``. The packages'
+            versions are stored next to them.
     """
 
     lists_read: int = 0
@@ -36,7 +36,7 @@ class PackageState:
     kept: tuple[str, ...] = ()
 
 
-# apt takes dpkg for interrupted as long as there is a file with a number for a name.
+# apt considers dpkg interrupted as long as its updates directory has a file with a numeric name.
 _STATE = f"""\
 for what in "lists {LISTS_READ}" "upgraded {UPGRADED}"; do
   [ ! -s "${{what#* }}" ] || echo "${{what%% *}} $(cat "${{what#* }}")"
@@ -49,31 +49,34 @@ dpkg-query -W -f '${{db:Status-Status}} ${{Package}}\\n' |
   sed 's/^/kept /; s/\\.[a-z]*-dist$//'
 """
 _SECONDS = 30
-"""apt takes a second or two, and much longer on a node that has a slow disk and much to do."""
+"""apt takes a second or two, and much longer on a busy node with a slow disk."""
 
 SOURCES = (Source("packages", _STATE, 10, needs_pmxcfs=True),)
 UPGRADE_SOURCES = (Source("upgrade", "apt-get -s dist-upgrade", _SECONDS),)
 
 
 def packages(answers: Answers) -> Seen[PackageState]:
-    """Return how far the node's packages are."""
+    """Return the state of the node's packages."""
     return answers.read("packages", "/var/lib/dpkg", _parse)
 
 
 def upgrade(answers: Answers) -> Seen[Upgrade]:
-    """Return what an upgrade would do, by the package lists that the node has."""
+    """Return what an upgrade would do, according to the node's current package lists."""
     return answers.read("upgrade", "apt-get -s dist-upgrade", apt_get_s.read)
 
 
 def _parse(text: str) -> PackageState:
-    said: dict[str, list[str]] = {"lists": [], "upgraded": [], "half": [], "kept": []}
+    by_label: dict[str, list[str]] = {"lists": [], "upgraded": [], "half": [], "kept": []}
     for line in text.splitlines():
-        what, _, rest = line.partition(" ")
-        if what not in said or not rest:
+        label, _, rest = line.partition(" ")
+        if label not in by_label or not rest:
             raise ParseError("packages", "unexpected line", excerpt=line[:80])
-        said[what].append(rest)
-    numbers = [int(one) if one.isdecimal() else 0 for one in ("".join(said["lists"]), "".join(said["upgraded"]))]
-    return PackageState(numbers[0], numbers[1], tuple(said["half"]), tuple(sorted(said["kept"])))
+        by_label[label].append(rest)
+    numbers = [
+        int(counter) if counter.isdecimal() else 0
+        for counter in ("".join(by_label["lists"]), "".join(by_label["upgraded"]))
+    ]
+    return PackageState(numbers[0], numbers[1], tuple(by_label["half"]), tuple(sorted(by_label["kept"])))
 
 
 PACKAGES = ParsedSection("packages", SOURCES, packages)

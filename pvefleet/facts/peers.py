@@ -1,4 +1,4 @@
-"""How the nodes of a cluster reach each other: the addresses and host keys that /etc/pve has of them."""
+"""How the nodes of a cluster reach each other: their addresses and host keys in /etc/pve."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ _KEY = re.compile(r"^(\S+) ([a-z0-9@.-]+ [A-Za-z0-9+/=]+)(?: |$)", re.MULTILINE)
 
 @dataclass(frozen=True, slots=True)
 class Contact:
-    """What a node's name resolves to, empty where that is not known, and ``TYPE BASE64`` of its host keys."""
+    """The address to which a node's name resolves (empty if unknown), and its host keys as ``TYPE BASE64``."""
 
     address: str = ""
     host_keys: tuple[str, ...] = ()
 
 
 def contacts(node: Node, nonce: str) -> dict[str, Contact]:
-    """Return what *node* knows of each member, by name: from /etc/pve, or else from the agent's copy."""
+    """Return each member's contact by name, from /etc/pve on *node* or, failing that, from its agent's copy."""
     try:
         answers = read_node(node, facts_script(_SOURCES), nonce=nonce, clock=lambda: 0.0).answers
     except NodeError:
@@ -42,25 +42,25 @@ def contacts(node: Node, nonce: str) -> dict[str, Contact]:
     if members is None or not members.nodes:
         return copy
     found = {}
-    for one in members.nodes:
-        # Older releases keep all keys in one file, and never take one out of it.
-        keys = _keys(answers, "own-keys", one.name) or _keys(answers, "merged-keys", one.name)
-        before = copy.get(one.name, Contact())
-        found[one.name] = Contact(one.ip or before.address, keys or before.host_keys)
+    for member in members.nodes:
+        # Older releases keep all keys in one file and never remove a key from it.
+        keys = _keys(answers, "own-keys", member.name) or _keys(answers, "merged-keys", member.name)
+        before = copy.get(member.name, Contact())
+        found[member.name] = Contact(member.ip or before.address, keys or before.host_keys)
     return found
 
 
 def as_copy(known: dict[str, Contact]) -> str:
-    """Return the text of the agent's copy."""
-    return json.dumps({name: asdict(one) for name, one in known.items()}, indent=1)
+    """Serialize *known* as the agent's copy."""
+    return json.dumps({name: asdict(contact) for name, contact in known.items()}, indent=1)
 
 
 def _copied(text: bytes) -> dict[str, Contact]:
     with suppress(ValueError, KeyError, TypeError, AttributeError):
-        return {name: Contact(one["address"], tuple(one["host_keys"])) for name, one in json.loads(text).items()}
+        return {name: Contact(entry["address"], tuple(entry["host_keys"])) for name, entry in json.loads(text).items()}
     return {}
 
 
 def _keys(answers: Answers, source: str, name: str) -> tuple[str, ...]:
     lines = _KEY.findall(answers.by_name[source].stdout.decode(errors="replace"))
-    return tuple(key for whose, key in lines if whose == name)
+    return tuple(key for host, key in lines if host == name)

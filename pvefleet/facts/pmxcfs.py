@@ -1,4 +1,4 @@
-"""PMXCFS: is /etc/pve mounted, alive and writable, and what does it say of the members?"""
+"""Whether /etc/pve is mounted, responsive and writable, and the members and guests that pmxcfs lists."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pvefleet.facts.sources import Alike, Answers, Source, read_generated
 
 @dataclass(frozen=True, slots=True)
 class Pmxcfs:
-    """The cluster file system on one node: is /etc/pve mounted, and does pmxcfs itself allow writes?"""
+    """The state of pmxcfs on one node: whether /etc/pve is mounted, and whether pmxcfs allows writes."""
 
     mounted: bool
     writable: bool
@@ -24,8 +24,8 @@ _NOT_MOUNTED = 3
 
 PROBE = Source(
     "pmxcfs",
-    # The mount table answers also where the mount itself hangs. Without the mount, /etc/pve is a plain directory that
-    # anybody can write to: it must not pass for the cluster file system.
+    # The mount table is readable even if the mount hangs. Without the mount, /etc/pve is a plain writable directory,
+    # which must not be mistaken for pmxcfs.
     f"grep -q ' /etc/pve fuse' /proc/self/mounts || exit {_NOT_MOUNTED}; "
     "cat /etc/pve/.version >/dev/null && stat -c %A /etc/pve/local",
     2,
@@ -38,7 +38,7 @@ FOLDERS = Source("node-folders", "cd /etc/pve/nodes && echo *", 2, needs_pmxcfs=
 
 
 def pmxcfs(answers: Answers) -> Seen[Pmxcfs]:
-    """Return whether /etc/pve is mounted and takes writes; a hung one is a problem of kind *timed out*."""
+    """Return whether /etc/pve is mounted and writable. A hung mount gives a problem of kind ``TIMED_OUT``."""
 
     def parse(text: str) -> Pmxcfs:
         if answers.by_name["pmxcfs"].exit == _NOT_MOUNTED:
@@ -57,7 +57,7 @@ def members(answers: Answers) -> Seen[Members]:
 
 
 def folders(answers: Answers) -> Seen[tuple[str, ...]] | None:
-    """Return the names of the directories in ``/etc/pve/nodes``; None where that was not asked for."""
+    """Return the names of the directories in ``/etc/pve/nodes``, or None if they were not requested."""
     if FOLDERS.name not in answers.by_name:
         return None
     return answers.read(FOLDERS.name, "/etc/pve/nodes", lambda text: tuple(text.split()))

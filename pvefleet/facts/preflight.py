@@ -1,4 +1,4 @@
-"""PREFLIGHT: names, addresses, keys, storages and leftovers of a node, whether it is in a cluster or not."""
+"""A node's names, addresses, keys, storages and leftovers, whether or not it is in a cluster."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from pvefleet.facts.sources import Answers, Source
 
 @dataclass(frozen=True, slots=True)
 class SshKeys:
-    """The public keys by which nodes know one another, as type and base64.
+    """The public SSH keys by which nodes recognize each other, as type and base64.
 
     Attributes:
-        user: root's own, the whole line of its file; empty where it has none yet.
-        accepted: those that open a login for root.
-        known: the machines that root's ssh knows: lines of known_hosts, some with hashed names.
+        user: root's own key, as the complete line of its file; empty if root has none yet.
+        accepted: the keys that are authorized to log in as root.
+        known: the known_hosts lines that root's ssh uses, some with hashed names.
     """
 
     user: str
@@ -38,13 +38,13 @@ class SshKeys:
 
 @dataclass(frozen=True, slots=True)
 class ClusterFiles:
-    """What a node's own /etc/pve holds beyond guests and storages.
+    """The content of a node's /etc/pve other than guests and storages.
 
     Attributes:
-        nodes: the names below /etc/pve/nodes: its own, and whoever was ever in its cluster; empty while a join waits
-            for quorum, which begins with an empty database.
-        configured: files with content of an operator's; a node that joins a cluster gets the cluster's instead.
-        locked: does somebody hold the lock that ``pvecm`` takes to change the nodelist?
+        nodes: the names in /etc/pve/nodes: the node's own and those of all present and former members. Empty while a
+            join waits for quorum, because a join starts with an empty database.
+        configured: files that contain an operator's settings. Joining a cluster replaces them with the cluster's.
+        locked: whether the lock is held that ``pvecm`` takes to change the nodelist.
     """
 
     nodes: tuple[str, ...]
@@ -54,14 +54,14 @@ class ClusterFiles:
 
 @dataclass(frozen=True, slots=True)
 class PreflightFacts:
-    """One node as it stands before a cluster is made or grows.
+    """The state of one node before a cluster is created or a node joins.
 
     Attributes:
-        names: the node's own name as it resolves there, then those of its nodelist.
-        authkey: SHA-256 of /etc/corosync/authkey, in hex; *absent* on a node that was never in a cluster.
-        synchronised: is the clock kept by NTP, by the kernel's own word?
-        fingerprint: SHA-256 of the certificate that its pveproxy serves, as ``pvecm add --fingerprint`` takes it.
-        free: bytes left on the disk that holds the cluster file system's database.
+        names: how the node resolves its own name, followed by the names in its nodelist.
+        authkey: SHA-256 of /etc/corosync/authkey, in hex; ``ABSENT`` on a node that was never in a cluster.
+        synchronised: whether the kernel reports that the clock is synchronized by NTP.
+        fingerprint: SHA-256 of pveproxy's certificate, in the form that ``pvecm add --fingerprint`` accepts.
+        free: free bytes on the disk that holds the pmxcfs database.
     """
 
     names: Seen[tuple[Resolved, ...]]
@@ -78,14 +78,14 @@ class PreflightFacts:
 
 
 LOCK = "priv/lock/file-corosync_conf"
-"""Below /etc/pve: the directory that ``pvecm`` makes while it changes the nodelist."""
+"""The lock directory, below /etc/pve, that ``pvecm`` creates while it changes the nodelist."""
 
 _CONFIGURED = (
     "jobs.cfg replication.cfg ha/resources.cfg ha/rules.cfg ha/groups.cfg firewall/cluster.fw "
     "sdn/zones.cfg sdn/vnets.cfg notifications.cfg"
 )
 
-# Options may stand before a key in authorized_keys: what counts is the type and what follows it.
+# In authorized_keys, options may precede a key. Only the key type and the key itself are matched.
 _KEY = re.compile(r"(?:^|\s)((?:ssh|ecdsa|sk)-[a-z0-9@.-]+ AAAA[A-Za-z0-9+/]+=*)(?:\s|$)")
 _PEM = re.compile(r"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]+)-----END CERTIFICATE-----")
 
@@ -101,7 +101,7 @@ for f; do shift; [ ! -e "$f" ] || set -- "$@" "$f"; done
   FNR == 1 && FILENAME ~ /known_hosts$/ {kind = "knows"}
   {print kind, $0}' "$@"
 """
-# A join that waits for quorum has an empty /etc/pve. Every installation has root@pam.
+# /etc/pve is empty while a join waits for quorum. Every installation has root@pam.
 _CLUSTER_FILES = f"""
 cd /etc/pve && all=$(ls) || exit
 set -- $all
@@ -113,7 +113,7 @@ for f in {_CONFIGURED}; do [ ! -s "$f" ] || echo "file $f"; done
 if grep -qsEv '^(user:root@pam:.*)?$' user.cfg; then echo file user.cfg; fi
 if [ -d {LOCK} ]; then echo locked; fi
 """
-# The first certificate in the file is pveproxy's own. A key that somebody has put there as well stays there.
+# The first certificate in the file is pveproxy's own. A private key in the same file never leaves the node.
 _CERTIFICATE = """
 f=/etc/pve/local/pveproxy-ssl.pem
 [ -e $f ] || f=/etc/pve/local/pve-ssl.pem
@@ -136,7 +136,7 @@ SOURCES = (
 
 
 def preflight(answers: Answers) -> PreflightFacts:
-    """Return the node as it stands before a cluster is made or grows."""
+    """Return the state of the node before a cluster is created or a node joins."""
     return PreflightFacts(
         names=health.names(answers),
         interfaces=answers.read("interfaces", "ip addr", ip_addr.read),
@@ -155,15 +155,15 @@ def preflight(answers: Answers) -> PreflightFacts:
 def _keys(text: str) -> SshKeys:
     user, host, accepted, known = "", [], set(), []
     for line in text.splitlines():
-        whose, _, rest = line.partition(" ")
+        label, _, rest = line.partition(" ")
         key = _KEY.search(rest)
-        if whose == "user":
+        if label == "user":
             user = rest
-        elif whose == "host" and key:
+        elif label == "host" and key:
             host.append(key[1])
-        elif whose == "accepts" and key:
+        elif label == "accepts" and key:
             accepted.add(key[1])
-        elif whose == "knows" and key:
+        elif label == "knows" and key:
             known.append(rest)
     if not host:
         raise ParseError("ssh-keys", "no SSH host key found", excerpt=text[:80])

@@ -1,4 +1,4 @@
-"""QNETD: every node looks for the QNetd server, and asks it over SSH as ``pvecm qdevice setup`` will."""
+"""Each node probes the QNetd server and queries it over SSH, as ``pvecm qdevice setup`` will."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pvefleet.facts.section import Section
 
 @dataclass(frozen=True, slots=True)
 class QnetdServer:
-    """The machine outside the cluster, by its own word. *signed* has all clusters that it made a certificate for."""
+    """What the QNetd server reports about itself. *signed* lists the clusters for which it issued a certificate."""
 
     hostname: str
     installed: bool = False
@@ -26,14 +26,14 @@ class QnetdServer:
 
 @dataclass(frozen=True, slots=True)
 class QnetdSide:
-    """One node's side.
+    """One node's QDevice state and its view of the QNetd server.
 
     Attributes:
-        leftovers: has it keys and certificates of a QDevice?
-        is_server: has the node itself the server's address?
-        reaches: does it reach the server's port?
-        refused: why its root cannot log in to the server; empty where it can.
-        guests: numbers of the cluster's guests that have a network card of the server's.
+        leftovers: whether the node has keys and certificates of a QDevice.
+        is_server: whether the server's address is one of the node's own.
+        reaches: whether the node can connect to the server's port.
+        refused: why the node's root cannot log in to the server; empty if the login works.
+        guests: the VMIDs of the cluster's guests that have one of the server's MAC addresses.
     """
 
     node: str
@@ -49,28 +49,28 @@ class QnetdSide:
 
 @dataclass(frozen=True, slots=True)
 class QnetdFacts:
-    """What the nodes that answered said. The address is the server's; empty where there is none to look for."""
+    """The views of the nodes that responded. *address* is the server's; empty if there is no server to probe."""
 
     address: str
     sides: tuple[QnetdSide, ...]
 
     @property
     def server(self) -> QnetdServer | None:
-        """The server as the first node that can log in sees it."""
+        """The server as seen by the first node that can log in to it."""
         return next((side.server for side in self.sides if side.server), None)
 
     def side(self, node: str) -> QnetdSide | None:
-        """Return a node's side; None where it did not answer."""
+        """Return the view of *node*, or None if it did not respond."""
         return next((side for side in self.sides if side.node == node), None)
 
 
 SECONDS = 30.0
-"""The limit of the whole. A server that is off costs a node 10 s."""
+"""The timeout of the whole script. A server that is powered off costs each node 10 s."""
 PORT = 5403
 KEYS_ON_THEIR_WAY = "/etc/pve/qdevice-net-node.p12"
-"""In it ``pvecm`` hands the cluster's private key to the other nodes. A setup that breaks off leaves it there."""
+"""The file in which ``pvecm`` passes the cluster's private key to the other nodes. An interrupted setup leaves it."""
 
-# A banner is printed as well: only lines that begin with "server" are the script's.
+# The output may include a login banner, so every line of this script begins with "server".
 _ASK_SERVER = """\
 echo "server name $(uname -n)"
 if command -v corosync-qnetd >/dev/null; then echo "server installed"; fi
@@ -106,52 +106,52 @@ fi
 
 
 FanOut = Callable[[Callable[[Node], QnetdSide]], Sequence[Outcome[QnetdSide]]]
-"""Does some work on many nodes side by side."""
+"""Runs a function on many nodes in parallel."""
 
 
 def look(address: str, fan_out: FanOut) -> QnetdFacts:
-    """Return what the nodes find at *address*; where it is empty, only what they have themselves."""
+    """Probe the server at *address* from every node. If *address* is empty, read only the nodes' own state."""
 
     def ask(node: Node) -> QnetdSide:
         return side(node.name, script(node, _ASK, address, timeout=SECONDS).text)
 
-    return QnetdFacts(address, tuple(one.value for one in fan_out(ask) if one.value is not None))
+    return QnetdFacts(address, tuple(outcome.value for outcome in fan_out(ask) if outcome.value is not None))
 
 
 def side(node: str, text: str) -> QnetdSide:
-    """Return a node's side from what the script printed there."""
-    said = [line.partition(" ") for line in text.splitlines()]
-    words = {word for word, _, _ in said}
-    refused = next((rest or "no response" for word, _, rest in said if word == "refused"), "")
+    """Parse the script's output on *node*."""
+    rows = [line.partition(" ") for line in text.splitlines()]
+    labels = {label for label, _, _ in rows}
+    refused = next((rest or "no response" for label, _, rest in rows if label == "refused"), "")
     server: QnetdServer | None = None
-    if "server" in words:
+    if "server" in labels:
         try:
-            server = _server([rest for word, _, rest in said if word == "server"])
+            server = _server([rest for label, _, rest in rows if label == "server"])
         except ParseError as error:
             refused = str(error)
     return QnetdSide(
         node=node,
-        installed="installed" in words,
-        leftovers="leftovers" in words,
-        runs="runs" in words,
-        is_server="is-server" in words,
-        reaches="reaches" in words,
+        installed="installed" in labels,
+        leftovers="leftovers" in labels,
+        runs="runs" in labels,
+        is_server="is-server" in labels,
+        reaches="reaches" in labels,
         refused=refused,
         server=server,
-        guests=tuple(sorted({int(rest) for word, _, rest in said if word == "guest"})),
+        guests=tuple(sorted({int(rest) for label, _, rest in rows if label == "guest"})),
     )
 
 
 def _server(lines: Sequence[str]) -> QnetdServer:
-    said = [line.partition(" ") for line in lines]
-    words = {word for word, _, _ in said}
-    listing = "".join(f"{rest}\n" for word, _, rest in said if word == "said")
+    rows = [line.partition(" ") for line in lines]
+    labels = {label for label, _, _ in rows}
+    listing = "".join(f"{rest}\n" for label, _, rest in rows if label == "said")
     return QnetdServer(
-        hostname=next((rest for word, _, rest in said if word == "name"), ""),
-        installed="installed" in words,
-        runs="runs" in words,
+        hostname=next((rest for label, _, rest in rows if label == "name"), ""),
+        installed="installed" in labels,
+        runs="runs" in labels,
         clusters=corosync_qnetd_tool.read(listing),
-        signed=tuple(rest for word, _, rest in said if word == "signed"),
+        signed=tuple(rest for label, _, rest in rows if label == "signed"),
     )
 
 

@@ -1,4 +1,4 @@
-"""When a node had quorum, and with how many, by its corosync's journal."""
+"""When a node had quorum, and how many members it saw, according to corosync's journal."""
 
 from __future__ import annotations
 
@@ -12,32 +12,33 @@ _MEMBERS = re.compile(r"\[QUORUM\] Members\[(\d+)\]")
 
 
 def command(until: int) -> tuple[str, ...]:
-    """Return what prints the journal's lines up to a moment, the newest first."""
+    """Return the command that prints the relevant journal lines up to the time *until*, newest first."""
     journal = ("journalctl", "-q", "--no-pager", "-o", "short-unix", "-u", "corosync")
     return (*journal, "--until", f"@{until}", "-g", _SAID, "-r", "-n", str(_MOST))
 
 
 def changes(text: str) -> Iterator[tuple[int, bool | None, int | None]]:
-    """Yield each change, the oldest first: when, whether it had quorum then, and the number of members.
+    """Yield the time, the quorum state and the number of members for each change, oldest first.
 
-    No quorum either way stands for a corosync that has ended; no members for one that has gone without a word, some
-    time after its last one, as with its node's power. Nothing is yielded before the journal says how things stand.
+    The quorum state is None if corosync has ended. The number of members is None as well if corosync ended without
+    logging it, as in a power failure, at some time after its last line. Nothing is yielded until the journal shows the
+    state.
     """
     quorate: bool | None = None
     members = last = 0
     for line in filter(None, map(_LINE.match, reversed(text.splitlines()))):
-        at, said = int(line[1]), line[2]
-        if "exiting" in said:
+        at, message = int(line[1]), line[2]
+        if "exiting" in message:
             quorate, members = None, 0
             yield at, quorate, members
             continue
-        if "starting up" in said:
+        if "starting up" in message:
             if quorate is not None:
                 yield min(last + 1, at), None, None
             quorate, members = False, 1
-        elif "primary component" in said:
-            quorate = "non-primary" not in said
-        elif counted := _MEMBERS.search(said):
+        elif "primary component" in message:
+            quorate = "non-primary" not in message
+        elif counted := _MEMBERS.search(message):
             members = int(counted[1])
         last = at
         if quorate is not None:

@@ -1,7 +1,7 @@
-"""Recordings: everything a look brought home, in a folder, so that any report can be made again from files.
+"""Recordings: the raw answers of a poll, saved in a directory so that any report can be replayed from them.
 
-``DIR/look.json`` holds the frame, ``DIR/NODE/SOURCE.out`` and ``.err`` what each source printed. A recording is made to
-be shared, so :mod:`pvefleet.facts.redaction` removes secrets from it.
+``DIR/look.json`` holds the metadata (the *frame*), and ``DIR/NODE/SOURCE.out`` and ``.err`` hold the output of each
+source. A recording is meant to be shared, so :mod:`pvefleet.facts.redaction` removes secrets from it.
 """
 
 from __future__ import annotations
@@ -44,12 +44,12 @@ _BROKEN = (ValueError, KeyError, TypeError, AttributeError, OverflowError)
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """What a command line and hosts.toml said, as far as a report depends on it.
+    """The settings from the command line and hosts.toml on which a recorded report depends.
 
     Attributes:
-        nodes: name in hosts.toml and name in the cluster of every node.
-        named: the nodes that ``-H`` named; none where it was left out.
-        rpo_seconds: how old a replica may be; None: not judged.
+        nodes: each node's name in hosts.toml and its name in the cluster.
+        named: the nodes given with ``-H``; empty if the option was omitted.
+        rpo_seconds: the maximum age of a replica; None if the age is not checked.
     """
 
     nodes: tuple[tuple[str, str], ...] = ()
@@ -75,7 +75,7 @@ def write_file(file: Path, data: bytes) -> None:
 
 
 def save(look: RawFacts, folder: Path, *, named: Sequence[str] = (), rpo_seconds: float | None = None) -> None:
-    """Write *look* to *folder*, which must not hold anything yet. For the rest see :class:`Asked`."""
+    """Write *look* to *folder*, which must be new or empty. See :class:`Asked` for the other arguments."""
     try:
         begin(folder)
         for name, data in _files(look, named, rpo_seconds).items():
@@ -85,7 +85,7 @@ def save(look: RawFacts, folder: Path, *, named: Sequence[str] = (), rpo_seconds
 
 
 def packed(look: RawFacts, *, rpo_seconds: float | None) -> bytes:
-    """Return the same files as a ZIP archive."""
+    """Return the files of a recording as a ZIP archive."""
     import zipfile
 
     out = io.BytesIO()
@@ -105,7 +105,9 @@ def _files(look: RawFacts, named: Sequence[str], rpo_seconds: float | None) -> d
     frame = {
         "format": _FORMAT,
         "cluster": look.cluster,
-        "fingerprint": of_nodes([fingerprint(one.value.answers) for one in look.outcomes if one.value]).text,
+        "fingerprint": of_nodes(
+            [fingerprint(outcome.value.answers) for outcome in look.outcomes if outcome.value]
+        ).text,
         "taken_at": look.taken_at,
         "clock_limit": look.clock_limit,
         "here": look.here,
@@ -118,7 +120,7 @@ def _files(look: RawFacts, named: Sequence[str], rpo_seconds: float | None) -> d
 
 
 def asked(folder: Folder) -> Asked:
-    """Return what was asked for when *folder* was recorded; nothing where it holds no look at a cluster."""
+    """Return the settings with which *folder* was recorded, or the defaults if it does not contain a poll."""
     if not (folder / _FRAME).exists():
         return Asked()
     try:
@@ -135,7 +137,7 @@ def asked(folder: Folder) -> Asked:
 
 
 def add(folder: Path, node: str, source: str, data: bytes) -> None:
-    """Add to a recording what one more question to a node gave."""
+    """Add the output of one more command on *node* to a recording."""
     try:
         write_file(folder / node / f"{source}.out", without_password_lines(data))
     except OSError as error:
@@ -143,7 +145,7 @@ def add(folder: Path, node: str, source: str, data: bytes) -> None:
 
 
 def added(folder: Path, node: str, source: str) -> bytes | None:
-    """Return what :func:`add` kept, or None."""
+    """Return the output that :func:`add` saved, or None."""
     place = folder / node / f"{source}.out"
     limits.require_at_most(limits.size_of(place), limits.MAX_UNPACKED, place)
     return limits.read(place) if place.exists() else None
@@ -257,7 +259,7 @@ def _require_within_limits(folder: Folder, frame: dict[str, Any]) -> None:
 
 
 def error_frame(error: NodeError) -> dict[str, Any]:
-    """Return an error as JSON can hold it."""
+    """Serialize *error* as a JSON object."""
     frame: dict[str, Any] = {"kind": type(error).__name__, "message": error.message, "hint": error.hint}
     if isinstance(error, Unreachable):
         frame |= {"reason": error.reason.value, "tried": list(error.tried)}
@@ -267,10 +269,10 @@ def error_frame(error: NodeError) -> dict[str, Any]:
 
 
 def error_of(name: str, frame: dict[str, Any]) -> NodeError:
-    """Return the error that :func:`error_frame` made *frame* of."""
+    """Rebuild the error that :func:`error_frame` serialized as *frame*."""
     message, hint = str(frame["message"]), str(frame["hint"])
     if frame["kind"] == "Unreachable":
-        tried = tuple(str(one) for one in frame["tried"])
+        tried = tuple(str(route) for route in frame["tried"])
         return Unreachable(name, message, reason=UnreachableReason(frame["reason"]), tried=tried, hint=hint)
     if frame["kind"] == "TimedOut":
         return TimedOut(name, message, seconds=float(frame["seconds"]), hint=hint)

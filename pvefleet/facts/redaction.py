@@ -93,7 +93,7 @@ class Redactor:
         match = option.fullmatch(line)
         if match and not allowed.fullmatch(match[1]) and (value := match[3].strip()) not in _SWITCHES:
             return line[: match.start(3)] + self._placeholder(value)
-        # A line that is no option is kept as well: it is a heading, or a finding quotes it.
+        # Other lines are kept: they are section headers, or a finding quotes them.
         return _NAMED_SECRET.sub(self._replace_value, line)
 
 

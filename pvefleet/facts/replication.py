@@ -1,7 +1,7 @@
-"""REPLICATION: the jobs of the cluster, the state and the logs of the node's own, and the zone of its scheduler.
+"""The cluster's replication jobs, the state and logs of the node's own jobs, and its scheduler's time zone.
 
-Everything comes from files. ``pvesr status`` is never asked: it takes a lock of the whole cluster, fails without
-quorum, writes replication.cfg, and knows the jobs of its own node alone.
+``pvesr status`` is never run: it takes a cluster-wide lock, fails without quorum, writes replication.cfg, and shows
+only the jobs of its own node.
 """
 
 from __future__ import annotations
@@ -35,8 +35,8 @@ T = TypeVar("T")
 class JobsFile:
     """One node's copy of ``/etc/pve/replication.cfg``, with the jobs of the whole cluster.
 
-    The digest is SHA-256 in hex, the time in seconds since the epoch. There are none of these where a listing proves
-    that there is no file.
+    *digest* is SHA-256 in hex, and *changed_at* is in seconds since the epoch. All fields are empty if a directory
+    listing proves that the file does not exist.
     """
 
     jobs: tuple[ReplicationJob, ...]
@@ -46,7 +46,7 @@ class JobsFile:
 
 @dataclass(frozen=True, slots=True)
 class NodeZone:
-    """The time zone in which a node's scheduler reads schedules; its name is empty where the node does not say."""
+    """The time zone in which a node's scheduler interprets schedules. *name* is empty if it is unknown."""
 
     name: str
     zone: tzinfo
@@ -54,9 +54,9 @@ class NodeZone:
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """A process that a state file names as a run in progress, and that is there.
+    """A live process that the state file names as a replication in progress.
 
-    Its start, in clock ticks since boot, tells it from a later one of the same number.
+    *started*, in clock ticks since boot, distinguishes it from a later process with the same PID.
     """
 
     pid: int
@@ -73,9 +73,9 @@ class JobLog:
 
 @dataclass(frozen=True, slots=True)
 class HeldSnapshot:
-    """A snapshot that a run of replication has left on a node: on the source, and on the target that received it.
+    """A replication snapshot on a node. Both the source and the target keep one.
 
-    Its name, the part behind the ``@``, tells the job, and when the run began by the source's clock.
+    *name*, the part after the ``@``, contains the job ID and the start time of the sync by the source's clock.
     """
 
     dataset: str
@@ -84,13 +84,13 @@ class HeldSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class ReplicationFacts:
-    """Everything one node says of replication.
+    """Everything that one node reports about replication.
 
     Attributes:
-        clock: its own time when it was asked, in seconds since the epoch.
-        logs: what its own jobs' last runs printed; also of jobs that have moved away since.
-        held: replication's snapshots in its pools: with their source dead, they alone tell how old copies are.
-        disks: the names of its pools, and of the guests' disks in them.
+        clock: the node's time when it was read, in seconds since the epoch.
+        logs: the output of the last sync of each of its jobs, including jobs that have since moved to another node.
+        held: the replication snapshots in its pools. If the source is dead, only these show the age of a replica.
+        disks: the names of its pools, and of the guest disks in them.
     """
 
     clock: float
@@ -111,16 +111,17 @@ _STORAGES = "/etc/pve/storage.cfg"
 _ZONE = "/etc/localtime"
 
 LINES = 12
-"""Lines that are kept of each log: an error, and what led to it."""
+"""The number of lines to keep from each log: enough for an error and its context."""
 
 _ABSENT = 44
-"""Exit status of a fragment that has read the directory and not found the file in it."""
+"""The exit status of a source that listed the directory and did not find the file."""
 
 
 def _listed(path: str, then: str) -> str:
-    """Return shell text that runs *then* where *path* is, and exits _ABSENT where a listing proves it absent.
+    """Return shell text that runs *then* if *path* exists, and exits with _ABSENT if it provably does not.
 
-    That something cannot be read is no proof: every directory on the way was listed, and one lacks the next name.
+    A failed read is not proof. Every parent directory must be accessible, and the listing of one must lack the next
+    name.
     """
     names = " ".join(path.strip("/").split("/"))
     return f"""\
@@ -135,15 +136,15 @@ done
 {then}"""
 
 
-# A process is looked up at once when its number has been read; one that has ended by then is no run any more.
+# Each PID is looked up right after it is read. A process that has ended by then no longer counts as a running sync.
 PROCESSES = f"""\
 for pid in $(grep -oP '"pid" *: *"?\\K[0-9]+' {STATE}); do
   [ ! -r "/proc/$pid/stat" ] || sed -n '1s/^\\([0-9]*\\) (.*) /\\1 /p' "/proc/$pid/stat"
 done
 """
-"""Shell: prints of the processes that the state names those that are there, for :func:`processes`."""
+"""Shell text that prints /proc/PID/stat of each live process in the state file, for :func:`processes`."""
 
-# One process for all logs. Every line is led by the name of its file, so nothing that a log holds can pass for a frame.
+# One process reads all logs. Each line is prefixed with its file name, so log content cannot be mistaken for framing.
 _TAILS = f"""\
 cd {LOGS} || exit 1
 set -- [1-9]*-[0-9]*
@@ -158,7 +159,7 @@ END {{ if (name != "") out() }}
 ' "$@"
 """
 
-# Names alone come fast, also where there are tens of thousands. The list is known to be whole before any is picked.
+# Listing only names is fast even with tens of thousands of snapshots. The list must be complete before it is filtered.
 _HELD = """\
 list=$(zfs list -H -t snapshot -o name -s name) || exit
 grep -E '@__replicate_[0-9]+-[0-9]+_[0-9]+__$' <<END || [ $? = 1 ]
@@ -166,7 +167,7 @@ $list
 END
 """
 
-# What a guest's node has of it decides whether a copy is a second one or the last.
+# Whether the guest's node still has a disk decides whether a replica is a second copy or the last one.
 _DISKS = """\
 list=$(zfs list -H -t filesystem,volume -o name) || exit
 grep -E '^[^/]+$|/(vm|base|subvol|basevol)-[0-9]+-[^/]*$' <<END || [ $? = 1 ]
@@ -199,7 +200,7 @@ _LOG_LINE = re.compile(r"(?P<job>[1-9][0-9]{2,8}-[0-9]{1,9})\t(?P<line>.*)")
 
 
 def replication(answers: Answers) -> ReplicationFacts:
-    """Return everything a node says of replication. Without any rules of its own its scheduler keeps UTC."""
+    """Return everything that a node reports about replication. Without /etc/localtime, its scheduler uses UTC."""
     return ReplicationFacts(
         clock=answers.ended,
         zone=_file(answers, "replication-zone", _ZONE, _zone, without=NodeZone("UTC", UTC)),
@@ -221,12 +222,12 @@ def storages(answers: Answers) -> Seen[tuple[Storage, ...]]:
 
 
 def held(answers: Answers) -> Seen[tuple[HeldSnapshot, ...]]:
-    """Return replication's snapshots in the node's pools."""
+    """Return the replication snapshots in the node's pools."""
     return answers.read("replication-held", "zfs list -t snapshot", _held, absent=zfs.ABSENT)
 
 
 def _file(answers: Answers, name: str, path: str, parser: Callable[[str], T], *, without: T) -> Seen[T]:
-    """Return what *parser* makes of a file, or *without* where a listing proves that there is none."""
+    """Return the parsed file, or *without* if a directory listing proves that the file does not exist."""
 
     def parse(text: str) -> T:
         return without if answers.by_name[name].exit == _ABSENT else parser(text)
@@ -234,7 +235,7 @@ def _file(answers: Answers, name: str, path: str, parser: Callable[[str], T], *,
     return answers.read(name, path, parse, exits=(0, _ABSENT))
 
 
-# Every node holds the same files: each is read once, not once per node.
+# These parsers are cached, because all nodes have the same files.
 
 
 @lru_cache(maxsize=64)
@@ -252,7 +253,7 @@ def _storages(text: str) -> tuple[Storage, ...]:
 
 @lru_cache(maxsize=64)
 def _zone(text: str) -> NodeZone:
-    # Only the scheduler's section reads a zone: what others begin with must not load all this.
+    # Imported here, because only this source needs zoneinfo and it would slow down the start of other commands.
     from zoneinfo import ZoneInfo
 
     target, _, rules = text.partition("\n")
@@ -265,13 +266,13 @@ def _zone(text: str) -> NodeZone:
 
 
 def processes(text: str) -> tuple[Process, ...]:
-    """Read what :data:`PROCESSES` prints."""
+    """Parse the output of :data:`PROCESSES`."""
     found = []
     for line in text.splitlines():
-        words = line.split()
+        columns = line.split()
         try:
-            # Without the second field, which may hold blanks, the 22nd is the 21st.
-            found.append(Process(int(words[0]), int(words[20])))
+            # The source removes field 2, which may contain spaces, so field 22 is now the 21st.
+            found.append(Process(int(columns[0]), int(columns[20])))
         except (ValueError, IndexError):
             raise ParseError("proc_stat", "expected a line of /proc/PID/stat", excerpt=line) from None
     return tuple(found)

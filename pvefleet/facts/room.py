@@ -1,4 +1,4 @@
-"""ROOM: what a node has left to run guests with: memory, processors, bridges, devices, storages that work there."""
+"""A node's capacity for guests: memory, CPUs, bridges, devices and available storages."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ from pvefleet.facts.sources import Answers, Source, read_once
 
 @dataclass(frozen=True, slots=True)
 class Machinery:
-    """What guests find on a node. Sizes are in bytes.
+    """The memory, CPUs and bridges of a node. Sizes are in bytes.
 
     Attributes:
-        free: what guests could take now: available memory, and what the ZFS cache would give up.
-        cpus: how many processors; Proxmox VE starts no machine with more.
-        flags: what the processors can do, as ``/proc/cpuinfo`` calls it.
-        bridges: the names that a guest's network card can be plugged into.
-        model: what the processors call themselves; empty where they do not say.
+        free: the memory that guests could use now: available memory plus what the ZFS ARC would release.
+        cpus: the number of CPUs. Proxmox VE does not start a VM with more vCPUs.
+        flags: the CPU flags in ``/proc/cpuinfo``.
+        bridges: the bridges to which a guest's network interface can be attached.
+        model: the CPU model name; empty if it is not reported.
     """
 
     memory: int
@@ -45,12 +45,12 @@ class Machinery:
 
 @dataclass(frozen=True, slots=True)
 class DeviceMapping:
-    """A name in the whole cluster under which nodes hand a device, or a directory, of their own to guests.
+    """A resource mapping: a cluster-wide name for a device or directory that nodes pass through to guests.
 
     Attributes:
         kind: ``pci``, ``usb`` or ``directory``.
-        nodes: those that have something under it, by their names in the cluster.
-        live: can a machine that runs take its state along?
+        nodes: the cluster names of the nodes that have an entry in the mapping.
+        live: whether the device supports live migration.
     """
 
     kind: str
@@ -61,7 +61,7 @@ class DeviceMapping:
 
 @dataclass(frozen=True, slots=True)
 class RoomFacts:
-    """A node as a place for guests. One storage that hangs leaves all of them unseen."""
+    """A node's capacity for guests. If one storage hangs, the state of all storages is unknown."""
 
     machinery: Seen[Machinery]
     storages: Seen[tuple[StorageStatus, ...]]
@@ -71,8 +71,8 @@ class RoomFacts:
     host_paths: Seen[Mapping[str, bool]]
 
 
-# The ZFS cache counts as used and is given up for guests, down to its own minimum. Bridges of Open vSwitch are of a
-# kind of their own.
+# The ZFS ARC counts as used memory, but shrinks for guests down to its minimum. Open vSwitch bridges have their own
+# link type.
 _MACHINERY = r"""
 awk '/^MemTotal:/ {printf "memory %.0f\n", $2 * 1024} /^MemAvailable:/ {printf "available %.0f\n", $2 * 1024}' \
   /proc/meminfo || exit
@@ -87,7 +87,7 @@ done
 """
 
 _KINDS = ("pci", "usb", "directory")
-# A file that is not there has no mapping. Its last line may lack its end.
+# A missing file means that there are no mappings. The last line may lack its newline.
 _MAPPINGS = f"""
 for kind in {" ".join(_KINDS)}; do
   [ -e "/etc/pve/mapping/$kind.cfg" ] || continue
@@ -109,7 +109,7 @@ SOURCES = (
 
 
 def room(answers: Answers) -> RoomFacts:
-    """Return a node as a place for guests; its machinery is unseen where its storages alone were asked for."""
+    """Return a node's capacity for guests. If only STORAGES was requested, the other fields are not read."""
     return RoomFacts(
         machinery=answers.read("room-machinery", "/proc/meminfo, /proc/cpuinfo, ip link", _machinery),
         storages=answers.read("room-storages", "pvesm status", pvesm_status.read),
@@ -131,26 +131,26 @@ def _machinery(text: str) -> Machinery:
         memory=numbers["memory"],
         free=min(numbers["memory"], numbers["available"] + cache),
         cpus=numbers["cpus"],
-        flags=frozenset(word for key, _, value in lines if key == "flags" for word in value.split()),
+        flags=frozenset(flag for key, _, value in lines if key == "flags" for flag in value.split()),
         bridges=frozenset(value for key, _, value in lines if key == "bridge"),
         model=next((value for key, _, value in lines if key == "model"), ""),
     )
 
 
 def _mappings(text: str) -> tuple[DeviceMapping, ...]:
-    """Read the files of mappings: a name at the start of a line, what it stands for on each node in indented ones."""
+    """Parse the mapping files, in which each name is followed by indented lines with its device on each node."""
     found: list[DeviceMapping] = []
     for line in text.splitlines():
-        kind, _, said = line.partition(" ")
+        kind, _, config_line = line.partition(" ")
         if kind not in _KINDS:
             raise ParseError("room", "expected a line of a resource mapping file", excerpt=line[:80])
-        key, _, value = said.strip().partition(" ")
+        key, _, value = config_line.strip().partition(" ")
         if not key or key.startswith("#"):
             continue
-        if not said[0].isspace():
+        if not config_line[0].isspace():
             found.append(DeviceMapping(kind, key, frozenset(), live=False))
         elif found and key == "map":
-            nodes = {word[5:] for word in value.strip().split(",") if word.startswith("node=")}
+            nodes = {option[5:] for option in value.strip().split(",") if option.startswith("node=")}
             found[-1] = replace(found[-1], nodes=found[-1].nodes | nodes)
         elif found and key == "live-migration-capable":
             found[-1] = replace(found[-1], live=value.strip().lower() in ("", "1", "on", "yes", "true"))
@@ -158,7 +158,7 @@ def _mappings(text: str) -> tuple[DeviceMapping, ...]:
 
 
 def free_bytes(text: str) -> int:
-    """Return the one number that a ``df`` through ``awk`` leaves."""
+    """Parse the single number that ``awk`` extracts from the output of ``df``."""
     if not text.strip().isdecimal():
         raise ParseError("df", "expected a number of bytes", excerpt=text[:80])
     return int(text)

@@ -1,7 +1,7 @@
-"""One more round trip, only where it is needed: for the black boxes, and for guests whose configuration nobody read.
+"""Follow-up polls, made only when needed: for black boxes, and for guest configurations that no node has read.
 
-That happens where both speakers (see :mod:`pvefleet.facts.guest_configs`) were not reached and a node besides them
-was not either, where a node's map of members is stale, and on a node that looks at itself alone.
+Configurations are missing if neither speaker (see :mod:`pvefleet.facts.guest_configs`) was reached and a third node was
+not reached either, if a node's member list is stale, or if a node polls only itself.
 """
 
 from __future__ import annotations
@@ -20,44 +20,44 @@ Readings = Sequence[Outcome[NodeReading]]
 _ALL, _PLACE = guest_configs.EVERYTHING.name, guest_configs.SOURCES[0].name
 
 QUESTION = facts_script([guest_configs.EVERYTHING])
-"""Asks one node for the configuration files of every node."""
+"""The script that reads the configuration files of all nodes from one node."""
 
 
 def complete(look: RawFacts, facts: ClusterFacts, ask: Callable[[str, FactsScript], Outcome[NodeReading]]) -> RawFacts:
-    """Return *look* with the configuration files that were missing in it; *ask* takes a node's name in hosts.toml."""
-    teller = _teller(facts) if guest_configs.GUEST_CONFIGS in look.sections else None
-    if teller is None:
+    """Return *look* with its missing guest configurations added. *ask* takes a node's name in hosts.toml."""
+    source_node = _teller(facts) if guest_configs.GUEST_CONFIGS in look.sections else None
+    if source_node is None:
         return look
-    reading = ask(teller.name, QUESTION).value
-    return look if reading is None else _with(look, teller.name, {_PLACE: reading.answers.by_name[_ALL]})
+    reading = ask(source_node.name, QUESTION).value
+    return look if reading is None else _with(look, source_node.name, {_PLACE: reading.answers.by_name[_ALL]})
 
 
 def with_black_boxes(
     look: RawFacts, facts: ClusterFacts, ask: Callable[[Sequence[str], FactsScript], Readings]
 ) -> RawFacts:
-    """Return *look* with what the agents have kept of nodes that cannot tell of their guests; *ask* takes names."""
-    keepers = [node.name for node in facts.responding_nodes if node.agent]
-    silent = [node.pve_name for node in facts.nodes if node.guests_owned.value is None]
-    if not keepers or not silent:
+    """Return *look* with the agents' records of nodes that cannot report their guests. *ask* takes node names."""
+    agent_nodes = [node.name for node in facts.responding_nodes if node.agent]
+    unresponsive = [node.pve_name for node in facts.nodes if node.guests_owned.value is None]
+    if not agent_nodes or not unresponsive:
         return look
-    source = black_box.last_seen_source(silent)
-    for one in ask(keepers, facts_script([], source)):
-        if one.value is not None:
-            look = _with(look, one.node, {source.name: one.value.answers.by_name[source.name]})
+    source = black_box.last_seen_source(unresponsive)
+    for outcome in ask(agent_nodes, facts_script([], source)):
+        if outcome.value is not None:
+            look = _with(look, outcome.node, {source.name: outcome.value.answers.by_name[source.name]})
     return look
 
 
 def _with(look: RawFacts, node: str, more: Mapping[str, Answer]) -> RawFacts:
-    at = [name for name, _ in look.nodes].index(node)
-    before = look.outcomes[at]
+    index = [name for name, _ in look.nodes].index(node)
+    before = look.outcomes[index]
     assert before.value is not None
     answers = replace(before.value.answers, by_name={**before.value.answers.by_name, **more})
     patched = replace(before, value=replace(before.value, answers=answers))
-    return replace(look, outcomes=(*look.outcomes[:at], patched, *look.outcomes[at + 1 :]))
+    return replace(look, outcomes=(*look.outcomes[:index], patched, *look.outcomes[index + 1 :]))
 
 
 def _teller(facts: ClusterFacts) -> NodeFacts | None:
-    """Return the node to ask, or None where nothing is missing or nobody is left who could know."""
+    """Return the node to poll, or None if no configuration is missing or no node can supply it."""
     read = {
         file.vmid
         for node in facts.responding_nodes
@@ -74,5 +74,5 @@ def _teller(facts: ClusterFacts) -> NodeFacts | None:
     def rank(node: NodeFacts) -> tuple[bool, int]:
         return bool(node.quorum.value and node.quorum.value.quorate), missing(node)
 
-    able = [node for node in facts.responding_nodes if missing(node)]
-    return max(able, key=rank) if able else None
+    candidates = [node for node in facts.responding_nodes if missing(node)]
+    return max(candidates, key=rank) if candidates else None

@@ -1,7 +1,7 @@
-"""VOLUMES: what storages other than ZFS hold, by their own lists of names. Only for who looks for lost snapshots.
+"""The volumes on non-ZFS storages, as each storage lists them. Used only to find orphaned snapshots.
 
-How each type names a snapshot is settled in :mod:`pvefleet.guests.volume_snapshots`. A storage that
-does not answer, and one of a type that is not known here, is there all the same, as one that was not read.
+:mod:`pvefleet.guests.volume_snapshots` knows how each storage type names its snapshots. A storage that does not respond
+or has an unknown type is still included, and is marked as incompletely read.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ class StorageVolumes:
 
     Attributes:
         type: ``dir``, ``lvmthin``, ``rbd`` and so on.
-        whole: was everything read?
-        names: what it holds, by its own names: ``100/vm-100-disk-0.qcow2``, ``snap_vm-100-disk-0_before``.
-        inside: snapshots that qcow2 files keep in themselves, each as the file and its name.
+        whole: whether the storage was read completely.
+        names: the volumes by their native names, such as ``100/vm-100-disk-0.qcow2`` or ``snap_vm-100-disk-0_before``.
+        inside: the internal snapshots of qcow2 files, each as file name and snapshot name.
     """
 
     storage: str
@@ -34,10 +34,11 @@ class StorageVolumes:
 
 _NAME = "volumes"
 
-# Proxmox VE has a storage local also where the file has none, or there is no file.
+# Proxmox VE provides the storage "local" even if storage.cfg lacks it or does not exist.
 _LOCAL = "/var/lib/vz"
 
-# What is not this node's, switched off, or not for disks is left out. A path may hold blanks: it stands last.
+# Skips storages that are disabled, restricted to other nodes, or not for disks. The path comes last, because it may
+# contain spaces.
 _STORAGES = r"""
 function out() {
   if (id != "" && !off && disks && (nodes == "" || index("," nodes ",", "," own ",")))
@@ -67,7 +68,7 @@ config=
 local={_LOCAL}
 [ -d "$local/images" ] || local=
 files() {{
-  # A share that is not mounted has no such folder, and must not pass for one without snapshots.
+  # An unmounted share has no such directory, and must not be mistaken for a storage without snapshots.
   found=$(cd "$1/images" && timeout {scaled(5)} find . -mindepth 2 -maxdepth 2 -printf '%P\\n') || return
   [ -n "$found" ] || return 0
   echo "$found" | sed 's/^/name\\t/'
@@ -109,29 +110,29 @@ SOURCES = (Source(_NAME, _READ, 20, needs_pmxcfs=True),)
 
 
 def volumes(answers: Answers) -> Seen[tuple[StorageVolumes, ...]]:
-    """Return what each storage of a node holds, but for those on ZFS and those that never hold a snapshot."""
+    """Return the volumes on each storage of a node, except ZFS storages and types that never hold a snapshot."""
     return answers.read(_NAME, "storages", _parse)
 
 
 def _parse(text: str) -> tuple[StorageVolumes, ...]:
     found: list[tuple[str, str, list[list[str]]]] = []
     for number, line in enumerate(text.splitlines(), 1):
-        kind, *words = line.split("\t")
-        if kind == "storage" and len(words) == 2:
-            found.append((words[0], words[1], []))
-        elif found and (kind, len(words)) in (("whole", 0), ("name", 1), ("inside", 2)):
-            found[-1][2].append([kind, *words])
+        kind, *columns = line.split("\t")
+        if kind == "storage" and len(columns) == 2:
+            found.append((columns[0], columns[1], []))
+        elif found and (kind, len(columns)) in (("whole", 0), ("name", 1), ("inside", 2)):
+            found[-1][2].append([kind, *columns])
         else:
             raise ParseError(_NAME, "expected a storage or a volume", line=number, excerpt=line)
     return tuple(
         StorageVolumes(
             storage,
             type_,
-            whole=["whole"] in said,
-            names=tuple(words[1] for words in said if words[0] == "name"),
-            inside=tuple((words[1], words[2]) for words in said if words[0] == "inside"),
+            whole=["whole"] in rows,
+            names=tuple(row[1] for row in rows if row[0] == "name"),
+            inside=tuple((row[1], row[2]) for row in rows if row[0] == "inside"),
         )
-        for storage, type_, said in found
+        for storage, type_, rows in found
     )
 
 

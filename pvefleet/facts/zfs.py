@@ -1,6 +1,6 @@
-"""ZFS: the datasets of a node's pools, and the snapshots of guests' volumes: what a copy really holds, and from when.
+"""The datasets of a node's ZFS pools and the snapshots of guest volumes, which show a replica's content and age.
 
-Needs neither quorum nor /etc/pve. A pool that hangs costs its limit and is a problem of this section alone.
+This needs neither quorum nor /etc/pve. A hung pool costs the source's timeout and affects only this section.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ class Dataset:
 
     Attributes:
         name: such as ``rpool/data/vm-100-disk-0``.
-        volume: is it a block device? Else a file system.
-        used: what it takes from the pool, with its snapshots, what is below it, and what is reserved for it.
-        available: what is left for it and what is below it.
-        referenced: what it leads to now.
-        written: what was written to it since its last snapshot.
-        volsize: how large the block device is; None for a file system.
+        volume: True for a block device, False for a file system.
+        used: the space that the dataset uses, including snapshots, children and reservations.
+        available: the space that is available to the dataset and its children.
+        referenced: the amount of data that the dataset currently refers to.
+        written: the amount of data written since the last snapshot.
+        volsize: the size of the block device; None for a file system.
     """
 
     name: str
@@ -42,12 +42,12 @@ class Dataset:
 
 @dataclass(frozen=True, slots=True)
 class VolumeSnapshot:
-    """One snapshot of a guest's volume.
+    """One snapshot of a guest volume.
 
     Attributes:
-        guid: the same on every pool that has received it: two snapshots of one guid have the same content.
-        created: seconds since the epoch, by the clock of the node that made it.
-        txg: the pool's own order of its snapshots: the higher, the later.
+        guid: identical on every pool that received the snapshot; equal GUIDs mean equal content.
+        created: seconds since the epoch, by the clock of the node that created the snapshot.
+        txg: the transaction group, which orders the snapshots of one pool; higher is later.
     """
 
     dataset: str
@@ -59,10 +59,10 @@ class VolumeSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class ZfsFacts:
-    """A node's pools; without ZFS the problems are of the kind ABSENT.
+    """A node's ZFS pools. On a node without ZFS, the observations have problems of kind ``ABSENT``.
 
-    The snapshots are those of guests' volumes, in the order in which they were taken. The version is that of
-    ``libpve-storage-perl``, which sends and takes volumes.
+    *snapshots* has the snapshots of guest volumes in the order of creation. *version* is that of
+    ``libpve-storage-perl``, which sends and receives volumes.
     """
 
     datasets: Seen[tuple[Dataset, ...]]
@@ -72,18 +72,18 @@ class ZfsFacts:
 
 _SECONDS = 8
 ABSENT = ("ZFS modules", "/dev/zfs")
-"""What ``zfs`` says where the machine has no ZFS."""
+"""Parts of the error that ``zfs`` prints on a node without ZFS."""
 _DATASETS = ("name", "type", "used", "available", "referenced", "written", "volsize", "encryption")
 _SNAPSHOTS = ("name", "guid", "creation", "createtxg")
 
-# Other tools keep tens of thousands of snapshots of everything else. What was listed is known to be whole before any of
-# it is picked: a list that broke off must not pass for a copy without snapshots.
+# Other tools keep tens of thousands of snapshots of other datasets. The list must be complete before it is filtered, so
+# that a truncated list is not mistaken for a replica without snapshots.
 _OF_GUESTS = f"""\
 list=$(zfs list -Hp -t snapshot -s createtxg -o {",".join(_SNAPSHOTS)}) || exit
 printf '%s\\n' "$list" | grep -E '/(vm|base|subvol|basevol)-[0-9]+-[^/@]*@' || [ $? = 1 ]
 """
 
-# Adding up what each snapshot alone keeps takes a pool much longer than listing them, so only lists for people ask.
+# Computing the unique size of each snapshot is much slower than listing them, so only listings for operators do it.
 _SIZES = """\
 list=$(zfs list -Hp -t snapshot,volume -o name,used) || exit
 printf '%s\\n' "$list" | grep -E '/((vm|base|subvol|basevol)-[0-9]+-[^/@]*@|vm-[0-9]+-state-[^/@]*	)' || [ $? = 1 ]
@@ -98,7 +98,7 @@ SOURCES = (
 
 
 def zfs(answers: Answers) -> ZfsFacts:
-    """Return what a node's pools hold."""
+    """Return the datasets and guest snapshots in a node's pools."""
     return ZfsFacts(
         datasets=answers.read("zfs-datasets", "zfs list", _datasets, absent=ABSENT),
         snapshots=answers.read("zfs-snapshots", "zfs list -t snapshot", _snapshots, absent=ABSENT),
@@ -107,7 +107,7 @@ def zfs(answers: Answers) -> ZfsFacts:
 
 
 def sizes(answers: Answers) -> Seen[Mapping[str, int]]:
-    """Return what deleting each snapshot of a guest's volume would free, and what each saved memory takes, in bytes."""
+    """Return the bytes that deleting each guest snapshot would free, and the size of each saved VM state."""
 
     def parse(text: str) -> Mapping[str, int]:
         return {entry.name: entry.int("used") or 0 for entry in zfs_list.read(text, ("name", "used"))}
@@ -117,8 +117,8 @@ def sizes(answers: Answers) -> Seen[Mapping[str, int]]:
 
 def _datasets(text: str) -> tuple[Dataset, ...]:
     # An older recording has no column for the encryption.
-    whole = text.partition("\n")[0].count("\t") == len(_DATASETS) - 1
-    return tuple(_dataset(entry) for entry in zfs_list.read(text, _DATASETS if whole else _DATASETS[:-1]))
+    has_all_columns = text.partition("\n")[0].count("\t") == len(_DATASETS) - 1
+    return tuple(_dataset(entry) for entry in zfs_list.read(text, _DATASETS if has_all_columns else _DATASETS[:-1]))
 
 
 def _dataset(entry: ZfsEntry) -> Dataset:
