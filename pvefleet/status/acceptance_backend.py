@@ -1,7 +1,7 @@
-"""A backend for pytest-testinfra over our own checked connections: ``pytest SUITE --hosts=fabric://@lab``.
+"""A pytest-testinfra backend that uses pvefleet's connections: ``pytest SUITE --hosts=fabric://@lab``.
 
-What follows ``fabric://`` is what ``-H`` takes: a name of hosts.toml, or ``@group``. A conftest.py calls
-:func:`register`; then any testinfra suite runs against any inventory, with its host keys, gateways and identities.
+``fabric://`` is followed by what ``-H`` accepts: a node name from hosts.toml, or ``@group``. After a conftest.py calls
+:func:`register`, any testinfra suite can run against any inventory, with its host keys, gateways and identities.
 """
 
 from __future__ import annotations
@@ -20,39 +20,39 @@ from pvefleet.fleet.inventory import load, select
 from pvefleet.fleet.places import hosts_toml
 
 _SECONDS = 60.0
-"""The limit of one command of a suite."""
+"""The timeout of one command of a suite."""
 
 
 def register() -> None:
-    """Make testinfra know ``fabric://``."""
+    """Register the ``fabric://`` scheme with testinfra."""
     BACKENDS[FabricBackend.NAME] = f"{FabricBackend.__module__}.{FabricBackend.__name__}"
 
 
 class FabricBackend(BaseBackend):  # type: ignore[misc]
-    """One node of hosts.toml."""
+    """The backend for one node of hosts.toml."""
 
     NAME = "fabric"
 
     @classmethod
     def get_hosts(cls, host: str, **_more: Any) -> list[str]:
-        """Return the names of the nodes that *host*, a name or ``@group``, stands for."""
+        """Return the names of the nodes that *host*, a node name or ``@group``, selects."""
         return [entry.name for entry in select(_inventory(), [host])]
 
     def run(self, command: str, *args: str, **_more: Any) -> CommandResult:
-        """Run *command*, with *args* quoted into it, by the node's /bin/sh."""
+        """Run *command* with the node's /bin/sh, after substituting the quoted *args* into it."""
         text = self.get_command(command, *args)
-        done = _node(self.hostname).run(("/bin/sh", "-c", text), timeout=_SECONDS)
-        return self.result(done.exit, self.encode(text), done.stdout, done.stderr)
+        result = _node(self.hostname).run(("/bin/sh", "-c", text), timeout=_SECONDS)
+        return self.result(result.exit, self.encode(text), result.stdout, result.stderr)
 
 
 @cache
 def _node(name: str) -> Node:
-    """Return the one way to a node that all of a suite's tests share."""
+    """Return the connection to node *name*, which all tests of a suite share."""
     from pvefleet.fleet.ssh.connect import ssh_nodes
 
     inventory = _inventory()
-    entry = next(one for one in inventory.nodes if one.name == name)
-    peers = next(one.nodes for one in inventory.clusters if one.name == entry.cluster)
+    entry = next(candidate for candidate in inventory.nodes if candidate.name == name)
+    peers = next(cluster.nodes for cluster in inventory.clusters if cluster.name == entry.cluster)
     (node,) = ssh_nodes((entry,), inventory, passphrase=lambda _: None, peers=peers)
     atexit.register(node.close)
     return node

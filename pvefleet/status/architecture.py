@@ -1,4 +1,4 @@
-"""How the cluster is built: votes, QDevice, links, size and timers, as the rules of the field state them."""
+"""Best-practice checks of the cluster's design: votes, QDevice, links, size and timers."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from pvefleet.findings.architecture import (
 
 _MANY_NODES = 32
 _RECOVERY_LIMIT_MS = 30_000
-"""Token plus consensus: an armed node resets itself 60 s after it lost quorum, and HA needs time of its own."""
+"""The limit for token plus consensus. An armed node resets 60 s after losing quorum, and HA needs time as well."""
 
 
 def architecture_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
-    """Yield what in the cluster's build leaves too little room for the next fault."""
+    """Yield the weaknesses in the cluster's design that leave too little margin for the next fault."""
     record = conf_of_record(facts)
     if record is None or not membership.peers:
         return
@@ -36,8 +36,8 @@ def architecture_findings(facts: ClusterFacts, membership: Membership) -> Iterat
     elif qdevice is None and votes % 2 == 0:
         yield EVEN_VOTES.finding(subject, f"the cluster has an even number of votes ({votes}) and no QDevice")
     if qdevice is not None and qdevice.votes is not None:
-        right = nodes - 1 if qdevice.algorithm == "lms" else 1
-        if qdevice.votes != right or (qdevice.algorithm != "lms" and nodes % 2):
+        valid_votes = nodes - 1 if qdevice.algorithm == "lms" else 1
+        if qdevice.votes != valid_votes or (qdevice.algorithm != "lms" and nodes % 2):
             yield QDEVICE_VOTES_DO_NOT_FIT.finding(
                 subject,
                 f"the QDevice has {count(qdevice.votes, 'vote')} with algorithm {qdevice.algorithm or 'unknown'}, "
@@ -52,9 +52,9 @@ def architecture_findings(facts: ClusterFacts, membership: Membership) -> Iterat
 
 
 def single_link(subject: str, addresses: Mapping[str, int], *, free: int = 1) -> Iterator[Finding]:
-    """Yield a finding where nodes have no second one of the *addresses*, counted by node; a node alone needs none.
+    """Yield a finding if any node has fewer than two corosync addresses, unless there is only one node.
 
-    *free* is the number of the link that would come.
+    *addresses* has the number of addresses of each node. *free* is the link number to suggest.
     """
     single = [name for name, links in addresses.items() if links < 2]
     if len(addresses) > 1 and single:

@@ -1,4 +1,4 @@
-"""``cluster.check``: all findings of the facts, filtered, with waivers applied."""
+"""``cluster.check``: run every check on the facts, filter the findings and apply the waivers."""
 
 from __future__ import annotations
 
@@ -74,13 +74,13 @@ def check_report(
     waivers: Sequence[Waiver] = (),
     rpo_seconds: float | None = None,
 ) -> CheckReport:
-    """Return every finding, the waived ones apart.
+    """Return the report with every finding; waived findings are listed separately.
 
     Args:
-        only: codes or their beginnings (``LNK``, ``QUO-E-0001``); empty for all. Failures of the sources that
-            these areas read are always kept.
-        waivers: one that has expired, by the day of the facts, does not count.
-        rpo_seconds: how old a replica may be; None: not judged.
+        only: codes or code prefixes (``LNK``, ``QUO-E-0001``); empty for all. Failures of the sources that these areas
+            read are always kept.
+        waivers: a waiver that had expired on the day of the facts is not applied.
+        rpo_seconds: the maximum age of a replica; None if the age is not checked.
     """
     for wanted in only:
         if not wanted or not any(entry.code.startswith(wanted) for entry in CATALOGUE):
@@ -150,7 +150,7 @@ def _covering_waivers(finding: Finding, waivers: Sequence[Waiver]) -> list[Waive
             (waiver for waiver in candidates if not waiver.subject or same_subject(waiver.subject, subject)), None
         )
 
-    if whole := find(finding.subject):
-        return [whole]
+    if for_subject := find(finding.subject):
+        return [for_subject]
     each = [waiver for name in finding.affected if (waiver := find(name))]
     return each if len(each) == len(finding.affected) else []

@@ -1,4 +1,4 @@
-"""``cluster.check``: reads everything, judges it, applies the waivers."""
+"""``cluster.check``: poll the sections that the checks declare, run the checks and apply the waivers."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from pvefleet.status.waivers_command import load_waivers
 
 
 def check(fleet: Fleet, *, only: str, waivers: str, nagios: bool) -> CheckReport | NagiosReport:
-    """Return the check's report; with *nagios* one line, and the exit codes of a plugin.
+    """Return the report of ``cluster.check``; with *nagios*, one line and the exit code of a Nagios plugin.
 
     Args:
-        only: comma-separated codes or beginnings of codes; empty for all.
-        waivers: the waivers file; empty takes ``waivers.toml`` beside hosts.toml, where there is one.
+        only: comma-separated codes or code prefixes; empty for all.
+        waivers: the waivers file. If empty, ``waivers.toml`` next to hosts.toml is used if it exists.
     """
     if not nagios:
         return checked(fleet, only=only, waivers=waivers)[1]
@@ -30,16 +30,16 @@ def check(fleet: Fleet, *, only: str, waivers: str, nagios: bool) -> CheckReport
 
 
 def checked(fleet: Fleet, *more: Section, only: str = "", waivers: str = "") -> tuple[ClusterFacts, CheckReport]:
-    """Return the facts, with *more* sections than the check needs, and its report."""
+    """Return the facts and the report. The facts include the sections in *more* as well as those of the checks."""
     path = typed_path(waivers) if waivers else _beside_hosts_toml(fleet) / "waivers.toml"
     known = load_waivers(path, required=bool(waivers))
-    codes = [one.strip() for one in only.split(",")] if only else []
+    codes = [code.strip() for code in only.split(",")] if only else []
     facts = fleet.facts(*checked_sections(), *more)
     return facts, check_report(facts, only=codes, waivers=known, rpo_seconds=fleet.policy.rpo_seconds)
 
 
 def _beside_hosts_toml(fleet: Fleet) -> Path:
-    """Return the folder of hosts.toml; on a node, or for a replay, there may be none."""
+    """Return the directory of hosts.toml, or the project root if there is none, as on a node or in a replay."""
     try:
         return hosts_toml(fleet.environment).parent
     except InventoryError:

@@ -1,7 +1,7 @@
-"""Where corosync's links lie on the nodes: several on one interface are a single link, and guests may use it as well.
+"""The network interfaces of corosync's links: links on one interface count as one, and guests may share it.
 
-Only what a node itself says counts: which interface has the address. What is behind it, a VLAN on the same card or a
-common switch, cannot be known, and nothing is said of it.
+Only the interface that has the link's address is considered. What lies behind it, such as a VLAN on the same NIC or a
+shared switch, cannot be known and is not reported.
 """
 
 from __future__ import annotations
@@ -21,53 +21,66 @@ from pvefleet.guests.replication_cover import words_of
 
 
 def with_places(facts: ClusterFacts, members: Membership, findings: Sequence[Finding]) -> Iterator[Finding]:
-    """Yield the *findings*, that of a single link with where it lies, and the same one where several are in truth one.
+    """Yield *findings*, adding the interfaces to SINGLE_LINK. Also report SINGLE_LINK if all links share an interface.
 
-    Without PREFLIGHT among the *facts* they stay as they are.
+    If *facts* lacks PREFLIGHT, the findings are unchanged.
     """
-    places = {node.name: _places(node, members) for node in facts.responding_nodes}
-    alone = {name: links[0] for name, links in places.items() if links and links[0] and len(set(links)) == 1}
-    used = _bridges(facts) if alone else Counter()
-    lies = [f"{name}: on interface {place}{_beside(used[name, place])}" for name, place in alone.items()]
-    told = False
-    for one in findings:
-        told = told or one.code == SINGLE_LINK
-        yield replace(one, evidence=(*one.evidence, *lies)) if one.code == SINGLE_LINK else one
-    if not told and any(len(places[name]) > 1 for name in alone):
-        message = f"all corosync links use the same network interface on {', '.join(alone)}"
-        yield SINGLE_LINK.finding(facts.cluster or facts.here or "cluster", message, lies, link=_free(members))
+    interfaces = {node.name: _places(node, members) for node in facts.responding_nodes}
+    only_interface = {
+        name: links[0] for name, links in interfaces.items() if links and links[0] and len(set(links)) == 1
+    }
+    used = _bridges(facts) if only_interface else Counter()
+    evidence = [
+        f"{name}: on interface {interface}{_beside(used[name, interface])}"
+        for name, interface in only_interface.items()
+    ]
+    reported = False
+    for finding in findings:
+        reported = reported or finding.code == SINGLE_LINK
+        yield replace(finding, evidence=(*finding.evidence, *evidence)) if finding.code == SINGLE_LINK else finding
+    if not reported and any(len(interfaces[name]) > 1 for name in only_interface):
+        message = f"all corosync links use the same network interface on {', '.join(only_interface)}"
+        yield SINGLE_LINK.finding(facts.cluster or facts.here or "cluster", message, evidence, link=_free(members))
 
 
 def among_guests(facts: ClusterFacts, members: Membership) -> Iterator[Finding]:
-    """Yield a finding where corosync has several links, and shares each of them with guests."""
-    places = {node.name: _places(node, members) for node in facts.responding_nodes}
+    """Yield a finding if corosync has several links and shares each of them with guests."""
+    interfaces = {node.name: _places(node, members) for node in facts.responding_nodes}
     used = _bridges(facts)
     crowded = {
-        name: on for name, on in places.items() if len(set(on)) > 1 and all(place and used[name, place] for place in on)
+        name: links
+        for name, links in interfaces.items()
+        if len(set(links)) > 1 and all(interface and used[name, interface] for interface in links)
     }
     if crowded:
         message = f"all corosync links use bridges that also carry guest traffic on {', '.join(crowded)}"
-        lies = [f"{name}: {place}{_beside(used[name, place])}" for name, on in crowded.items() for place in on]
+        evidence = [
+            f"{name}: {interface}{_beside(used[name, interface])}"
+            for name, links in crowded.items()
+            for interface in links
+        ]
         subject = facts.cluster or facts.here or "cluster"
-        yield COROSYNC_AMONG_GUESTS.finding(subject, message, lies, link=_free(members))
+        yield COROSYNC_AMONG_GUESTS.finding(subject, message, evidence, link=_free(members))
 
 
 def _free(members: Membership) -> int:
-    """Return the number of the link that would come next."""
+    """Return the lowest unused link number."""
     links = {link for peer in members.peers for link, _ in peer.addresses}
     return next(link for link in range(len(links) + 1) if link not in links)
 
 
 def _places(node: NodeFacts, members: Membership) -> list[str]:
-    """Return the interface of each of the node's links; empty for one that nobody can tell."""
+    """Return the interface of each of the node's links; empty for a link whose interface is unknown."""
     interfaces = (node.preflight.interfaces.value if node.preflight else None) or ()
-    by_address = {parsed(one.address): interface.name for interface in interfaces for one in interface.addresses}
+    by_address = {
+        parsed(address.address): interface.name for interface in interfaces for address in interface.addresses
+    }
     peer = members.by_name(node.name)
     return [by_address.get(own_address(node, address), "") for _, address in peer.addresses] if peer else []
 
 
 def _bridges(facts: ClusterFacts) -> Counter[tuple[str, str]]:
-    """Return how many guests are plugged into each bridge of each node."""
+    """Return the number of guests that are attached to each bridge of each node."""
     found: Counter[tuple[str, str]] = Counter()
     for guest in guest_inventory(facts).guests:
         cards = (value for key, value in guest.conf.options if key.startswith("net")) if guest.conf else ()

@@ -1,4 +1,4 @@
-"""The report of ``cluster.check``: every finding, those that are waived apart."""
+"""The report of ``cluster.check``, and its form as a Nagios plugin line."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from pvefleet.core.finding import Finding, Severity
 
 @dataclass(frozen=True, slots=True)
 class Waiver:
-    """A finding that somebody knows of and lives with, for a time.
+    """A time-limited exception for a known finding.
 
     Attributes:
-        code: which kind of finding.
-        subject: about what; empty for every subject.
-        owner: who answers for it.
-        reason: why it is all right.
-        expires: the last day on which it holds, ISO 8601.
+        code: the finding code.
+        subject: the finding's subject; empty for every subject.
+        owner: the person who is responsible for the exception.
+        reason: why the finding is acceptable.
+        expires: the last day on which the waiver is valid, in ISO 8601 format.
     """
 
     code: str
@@ -39,13 +39,13 @@ class Waived:
 
 @dataclass(frozen=True, slots=True)
 class CheckReport(ClusterReport):
-    """Everything that is not as it should be.
+    """The findings of all checks.
 
     Attributes:
-        only: the codes that were asked for; empty for all.
-        waived: findings that a waiver covers; they do not count.
-        idle_waivers: waivers that match no finding, or have expired.
-        expired_waivers: those of the idle waivers that have expired.
+        only: the requested codes or code prefixes; empty for all.
+        waived: findings that a waiver covers. They do not affect the exit code.
+        idle_waivers: waivers that match no finding or have expired.
+        expired_waivers: the idle waivers that have expired.
     """
 
     only: tuple[str, ...]
@@ -55,12 +55,12 @@ class CheckReport(ClusterReport):
 
     @property
     def about(self) -> str:
-        """The codes that were asked for, and nothing that is waived."""
+        """The scope of the verdict: the requested codes, or the checks that are not waived."""
         return ", ".join(self.only) or ("checks that are not waived" if self.waived else "")
 
 
 class NagiosCode(IntEnum):
-    """The exit codes of a Nagios plugin, which are not ours."""
+    """The exit codes of a Nagios plugin, which differ from pvefleet's."""
 
     OK = 0
     WARNING = 1
@@ -78,18 +78,18 @@ class NagiosReport:
 
 def nagios_report(report: CheckReport) -> NagiosReport:
     """Return the plugin's line for *report*."""
-    critical = [one for one in report.findings if one.severity is Severity.CRITICAL]
-    warnings = [one for one in report.findings if one.severity is Severity.WARNING]
+    critical = [finding for finding in report.findings if finding.severity is Severity.CRITICAL]
+    warnings = [finding for finding in report.findings if finding.severity is Severity.WARNING]
     perf = f"critical={len(critical)} warning={len(warnings)} nodes_read={report.nodes_read}"
     if report.nodes_read == 0:
         return _line(NagiosCode.UNKNOWN, "no node could be read", perf)
     code = NagiosCode.CRITICAL if critical else NagiosCode.WARNING if warnings else NagiosCode.OK
-    said = "; ".join(f"{one.message} [{one.code}]" for one in critical + warnings) or "no problems found"
-    return _line(code, said, perf)
+    summary = "; ".join(f"{finding.message} [{finding.code}]" for finding in critical + warnings) or "no problems found"
+    return _line(code, summary, perf)
 
 
 def nagios_unknown(error: PvefleetError) -> NagiosReport:
-    """Return the plugin's line for a check that could not be made."""
+    """Return the plugin's line for a check that could not run."""
     return _line(NagiosCode.UNKNOWN, error.message, "")
 
 

@@ -12,17 +12,17 @@ from pvefleet.views.words import count
 
 
 def print_check(report: CheckReport, console: Console) -> None:
-    """Print the open findings, the waived ones in a line each, and waivers that are not needed any more."""
+    """Print the open findings, one line for each waived finding, and the waivers that have no effect."""
     print_heading(report, [("Only", Text(", ".join(report.only), "warn"))] if report.only else [], console)
     console.print()
     print_wrong(report, console)
     if report.waived:
         console.print()
         console.print(Text(count(len(report.waived), "waived finding"), "title"))
-    for one in report.waived:
-        waiver = one.waiver
+    for waived in report.waived:
+        waiver = waived.waiver
         until = f"until {waiver.expires}, {waiver.owner}: {waiver.reason}"
-        console.print(Text(f"{one.finding.code}  {one.finding.message} ({until})", "unseen"))
+        console.print(Text(f"{waived.finding.code}  {waived.finding.message} ({until})", "unseen"))
     for waiver in report.idle_waivers:
         console.print(Text(_idle_waiver_text(report, waiver), "warn"))
 

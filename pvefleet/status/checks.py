@@ -58,22 +58,22 @@ _KINDS = {
 
 
 def overrides(findings: Sequence[Finding]) -> tuple[Override, ...]:
-    """Return one override per kind and message; replication jobs that are disabled share one."""
+    """Return one override per kind and message. All disabled replication jobs share one override."""
     found: list[Override] = []
     for code, kind in _KINDS.items():
-        mine = [one for one in findings if one.code == code]
-        if kind is OverrideKind.REPLICATION_DISABLED and len(mine) > 1:
-            jobs = tuple(one.subject for one in mine)
+        matching = [finding for finding in findings if finding.code == code]
+        if kind is OverrideKind.REPLICATION_DISABLED and len(matching) > 1:
+            jobs = tuple(finding.subject for finding in matching)
             found.append(Override(kind, jobs, f"{len(jobs)} replication jobs are disabled: {', '.join(jobs)}"))
         else:
-            found += [Override(kind, (one.subject,), one.message) for one in mine]
+            found += [Override(kind, (finding.subject,), finding.message) for finding in matching]
     return tuple(found)
 
 
 def status_findings(facts: ClusterFacts, members: Membership, *, rpo_seconds: float | None = None) -> list[Finding]:
-    """Return what is wrong with the cluster as it stands, in the order of causes; HA and replication where it was read.
+    """Return the cluster's current problems, causes first. HA and replication are included if they were read.
 
-    A replica may be *rpo_seconds* old; None: its age is not judged.
+    *rpo_seconds* is the maximum age of a replica; if it is None, the age is not checked.
     """
     found = [*own_findings(facts, members), *run_findings(facts)]
     if any(node.ha for node in facts.responding_nodes):
@@ -88,25 +88,28 @@ _CAUSES: Mapping[str, frozenset[str]] = {
     HA_FAILOVER_UNDER_WAY: frozenset({NODE_DOWN}),
     WATCHDOG_WITHOUT_QUORUM: frozenset({COROSYNC_NOT_RUNNING, COROSYNC_SILENT}),
 }
-"""What HA says of a node, and the faults of that node from which it only follows."""
+"""For each HA finding about a node, the faults of the same node that cause it."""
 
 
 def _under_their_cause(findings: Sequence[Finding]) -> list[Finding]:
-    """Return *findings* with what follows from another one told as a part of that."""
+    """Return *findings* with each consequence merged into the evidence of its cause."""
     parts: dict[Finding, list[str]] = {}
-    told = []
-    for one in findings:
-        causes = _CAUSES.get(one.code, frozenset())
-        cause = next((other for other in findings if other.code in causes and other.subject == one.subject), None)
+    independent = []
+    for finding in findings:
+        causes = _CAUSES.get(finding.code, frozenset())
+        cause = next((other for other in findings if other.code in causes and other.subject == finding.subject), None)
         if cause is None:
-            told.append(one)
+            independent.append(finding)
         else:
-            parts.setdefault(cause, []).append(one.message)
-    return [replace(one, evidence=(*one.evidence, *parts[one])) if one in parts else one for one in told]
+            parts.setdefault(cause, []).append(finding.message)
+    return [
+        replace(finding, evidence=(*finding.evidence, *parts[finding])) if finding in parts else finding
+        for finding in independent
+    ]
 
 
 def status_report(facts: ClusterFacts, *, rpo_seconds: float | None = None) -> StatusReport:
-    """Return the whole report of ``cluster.status``; *rpo_seconds* is how old a replica may be."""
+    """Return the report of ``cluster.status``. *rpo_seconds* is the maximum age of a replica."""
     members = membership(facts)
     findings = status_findings(facts, members, rpo_seconds=rpo_seconds)
     return StatusReport(
@@ -128,14 +131,14 @@ def status_report(facts: ClusterFacts, *, rpo_seconds: float | None = None) -> S
 def nodes_report(facts: ClusterFacts) -> NodesReport:
     """Return the report of ``cluster.nodes``: the nodes and what is wrong with them."""
     report = status_report(facts)
-    findings = [one for one in report.findings if not one.code.startswith("LNK")]
+    findings = [finding for finding in report.findings if not finding.code.startswith("LNK")]
     return NodesReport(**common(facts, findings), nodes=report.nodes)
 
 
 def links_report(facts: ClusterFacts) -> LinksReport:
     """Return the report of ``cluster.links``: the link matrix and what is wrong with links and membership."""
     report = status_report(facts)
-    findings = [one for one in report.findings if one.code[:3] in ("LNK", "NOD", "COR", "QUO", "OUT")]
+    findings = [finding for finding in report.findings if finding.code[:3] in ("LNK", "NOD", "COR", "QUO", "OUT")]
     names = tuple(node.name for node in report.nodes)
     return LinksReport(**common(facts, findings), node_names=names, links=report.links)
 
@@ -240,9 +243,10 @@ def _note(node: NodeFacts) -> str:
 def _guest_counts(
     facts: ClusterFacts, pve_name: str, node: NodeFacts | None
 ) -> tuple[int | None, int | None, int | None, int | None]:
-    """Return VMs, running VMs, containers, running containers: the owner's lists, else any copy of the guest list.
+    """Return the numbers of VMs, running VMs, containers and running containers on a node.
 
-    Where the owner's /etc/pve does not answer, its processes still tell what runs there.
+    The node's own lists are used, or else any copy of the guest list. If the node's /etc/pve does not respond, its
+    processes still show which guests are running.
     """
     here = node.guests_here.value if node and node.guests_here else None
     if here is not None:
@@ -251,9 +255,9 @@ def _guest_counts(
         return len(here.vms), running_vms, len(here.containers), running_ct
     processes = node.guest_processes.value if node and node.guest_processes else None
     for owned in _guest_lists(facts, node):
-        mine = [(vmid, kind) for vmid, owner, kind in owned if owner == pve_name]
-        kinds = Counter(kind for _, kind in mine)
-        running = Counter(kind for vmid, kind in mine if processes and vmid in processes.of(kind))
+        own_guests = [(vmid, kind) for vmid, owner, kind in owned if owner == pve_name]
+        kinds = Counter(kind for _, kind in own_guests)
+        running = Counter(kind for vmid, kind in own_guests if processes and vmid in processes.of(kind))
         vms, containers = (None, None) if processes is None else (running["qemu"], running["lxc"])
         return kinds["qemu"], vms, kinds["lxc"], containers
     return None, None, None, None

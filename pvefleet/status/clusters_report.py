@@ -13,14 +13,14 @@ from pvefleet.core.finding import Finding, Severity
 
 @dataclass(frozen=True, slots=True)
 class ClusterRow:
-    """One cluster.
+    """The summary of one cluster.
 
     Attributes:
-        name: as hosts.toml has it.
-        nodes_total, nodes_read: how many there are, how many answered.
-        quorate: null where no node could say.
-        worst: its worst finding; null where it has none, or notes alone.
-        exit_code: that of its ``cluster.status``.
+        name: the cluster's name in hosts.toml.
+        nodes_total, nodes_read: the number of nodes, and the number that responded.
+        quorate: null if no node could report it.
+        worst: the most severe finding; null if there are no findings or only notes.
+        exit_code: the exit code of ``cluster.status`` for this cluster.
     """
 
     name: str
@@ -33,12 +33,12 @@ class ClusterRow:
 
 @dataclass(frozen=True, slots=True)
 class ClustersReport:
-    """Every cluster of hosts.toml, in its order.
+    """All clusters, in the order of hosts.toml.
 
     Attributes:
-        clusters: one row each.
-        findings: the worst of each.
-        exit_code: the worst of theirs.
+        clusters: one row per cluster.
+        findings: the most severe finding of each cluster.
+        exit_code: the worst exit code of any cluster.
     """
 
     clusters: tuple[ClusterRow, ...]
@@ -47,19 +47,19 @@ class ClustersReport:
 
     @property
     def names(self) -> Iterator[str]:
-        """What ``-o name`` prints."""
-        return (one.name for one in self.clusters)
+        """The names that ``-o name`` prints."""
+        return (cluster.name for cluster in self.clusters)
 
 
 def clusters_report(statuses: Sequence[StatusReport]) -> ClustersReport:
-    """Return the gist of each cluster's status."""
+    """Return a summary of each cluster's status."""
     rows = tuple(map(_row, statuses))
     worst = by_severity(row.worst for row in rows if row.worst)
     return ClustersReport(rows, worst, worst_exit([row.exit_code for row in rows]))
 
 
 def _row(status: StatusReport) -> ClusterRow:
-    worst = next((one for one in status.findings if one.severity is not Severity.INFO), None)
+    worst = next((finding for finding in status.findings if finding.severity is not Severity.INFO), None)
     return ClusterRow(
         status.cluster, status.nodes_total, status.nodes_read, status.quorum.quorate, worst, status.exit_code
     )

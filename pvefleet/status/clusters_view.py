@@ -1,4 +1,4 @@
-"""Text of ``cluster.list``."""
+"""The terminal view of ``cluster.list``."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ _COLUMNS = (
 
 
 def print_clusters(report: ClustersReport, console: Console) -> None:
-    """Print how many are well, a line for each, and how to see more of the worst."""
-    well = sum(not one.exit_code for one in report.clusters)
+    """Print the number of healthy clusters, one line per cluster, and the command to inspect the worst."""
+    healthy = sum(not cluster.exit_code for cluster in report.clusters)
     verdict = _HEALTH.get(report.exit_code, _UNKNOWN)
-    console.print(Text.assemble(verdict, f"  {well} of {count(len(report.clusters), 'cluster')} healthy\n"))
-    print_rows(_COLUMNS, [_row(one) for one in report.clusters], console)
+    console.print(Text.assemble(verdict, f"  {healthy} of {count(len(report.clusters), 'cluster')} healthy\n"))
+    print_rows(_COLUMNS, [_row(cluster) for cluster in report.clusters], console)
     if report.exit_code:
-        worst = next(one for one in report.clusters if one.exit_code is report.exit_code)
+        worst = next(cluster for cluster in report.clusters if cluster.exit_code is report.exit_code)
         command = f"{PROGRAM} -H @{worst.name} cluster.status"
         console.print(Text.assemble(("\nnext: ", "hint"), command), soft_wrap=True)
 

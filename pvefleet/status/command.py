@@ -1,4 +1,4 @@
-"""``cluster.status``: reads what it takes, and more where a guest's disks may be gone from its node."""
+"""``cluster.status`` and ``cluster.list``. Guest configurations are read only if a guest's disks may be missing."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from pvefleet.status.clusters_report import ClustersReport, clusters_report
 def cluster_status(fleet: Fleet) -> StatusReport:
     """Return the report of ``cluster.status``."""
     facts = replace(fleet, record=None).facts(*STATUS_SECTIONS)
-    # Thousands of configurations are read only where something depends on them.
+    # There may be thousands of configurations, so they are read only if a finding depends on them.
     configs = [GUEST_CONFIGS] if unsure(view(facts)) else []
-    # A recording holds a single read, so it is made once the sections are known.
+    # A recording holds a single poll, so it is made once the sections are known.
     if configs or fleet.record:
         facts = fleet.facts(*STATUS_SECTIONS, *configs)
     return status_report(facts, rpo_seconds=fleet.policy.rpo_seconds)
@@ -28,5 +28,5 @@ def cluster_status(fleet: Fleet) -> StatusReport:
 
 def list_clusters(fleet: Fleet) -> ClustersReport:
     """Return the report of ``cluster.list``; all clusters are read at the same time."""
-    statuses = [beside(partial(cluster_status, replace(one, waits=fleet.waits))) for one in fleet.clusters]
+    statuses = [beside(partial(cluster_status, replace(cluster, waits=fleet.waits))) for cluster in fleet.clusters]
     return clusters_report([status() for status in statuses])

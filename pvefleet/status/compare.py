@@ -1,7 +1,8 @@
-"""``cluster.compare``: nodes that were apart meet, and one side's /etc/pve replaces the others'. Whose, and what goes?
+"""``cluster.compare``: whose /etc/pve wins when separated nodes reconnect, and which changes are lost.
 
-pmxcfs takes the copy with the highest version, which counts writes, and between equal ones the one written last. Quorum
-has no say: a node that was written on alone, with expected votes or in local mode, can take back what all others did.
+pmxcfs keeps the copy with the highest version, which counts writes; among equal versions, it keeps the one written
+last. Quorum plays no part: a node that was modified in isolation, with lowered expected votes or in local mode, can
+overwrite the changes of all other nodes.
 """
 
 from __future__ import annotations
@@ -25,11 +26,11 @@ from pvefleet.replication.replication_rows import iso
 
 @dataclass(frozen=True, slots=True)
 class Undone:
-    """One change that is taken back when the sides meet.
+    """One change that is lost when the sides reconnect.
 
     Attributes:
         path: the file, below /etc/pve.
-        at: when it was written, UTC ISO 8601; None where the change is that it was deleted: it comes back.
+        at: when the file was written, in UTC ISO 8601 format; null if it was deleted and would reappear.
     """
 
     path: str
@@ -38,15 +39,15 @@ class Undone:
 
 @dataclass(frozen=True, slots=True)
 class Side:
-    """Nodes that share one configuration, apart from the others.
+    """Nodes that share one copy of /etc/pve and are separated from the other nodes.
 
     Attributes:
-        nodes: their names.
-        version: of their configuration: the highest wins.
-        written: when it was last written, UTC ISO 8601: it decides between equal versions.
-        quorate: do they have quorum? It decides nothing.
-        wins: is theirs what everybody has afterwards?
-        undone: their changes that are taken back then.
+        nodes: the node names.
+        version: the version of their copy; the highest version wins.
+        written: the time of the last write, in UTC ISO 8601 format. It decides between equal versions.
+        quorate: whether the nodes have quorum. This does not affect the result.
+        wins: whether all nodes have this copy after reconnecting.
+        undone: this side's changes that are lost on reconnecting.
     """
 
     nodes: tuple[str, ...]
@@ -59,10 +60,10 @@ class Side:
 
 @dataclass(frozen=True, slots=True)
 class CompareReport(ClusterReport):
-    """Whose configuration wins when nodes that are apart meet.
+    """Which copy of /etc/pve wins when separated nodes reconnect.
 
     Attributes:
-        sides: the winner first.
+        sides: the groups of connected nodes, the winner first.
     """
 
     about = "the copies of /etc/pve"
@@ -72,13 +73,13 @@ class CompareReport(ClusterReport):
 
 _GUEST = re.compile(r"nodes/[^/]+/(?:qemu-server|lxc)/(\d+\.conf)\Z")
 _PASSING = re.compile(r"priv/lock/|nodes/[^/]+/lrm_status|ha/(manager_status|crm_commands)|.*\.tmp\.\d+\Z")
-"""What the daemons write anew all the time: nobody misses it."""
+"""Files that the daemons rewrite constantly, so losing a change to them does not matter."""
 _SHOWN = 20
 
 
 @dataclass(frozen=True, slots=True)
 class _Apart:
-    """Nodes with one configuration; the newest copy where one of them is a write behind."""
+    """Nodes that share one copy of /etc/pve. If a node lags behind by a write, *database* is the newest copy."""
 
     nodes: tuple[str, ...]
     database: Database
@@ -91,7 +92,7 @@ class _Apart:
 
 
 def compare_report(facts: ClusterFacts) -> CompareReport:
-    """Return who would win and what would be lost, if all nodes that were read met now."""
+    """Return which side would win and what would be lost if all responding nodes reconnected now."""
     members = membership(facts)
     sides = sorted(_sides(facts, members), key=lambda side: side.rank, reverse=True)
     shown = tuple(_shown(side, sides[0]) for side in sides)
@@ -100,22 +101,28 @@ def compare_report(facts: ClusterFacts) -> CompareReport:
 
 
 def undone(winner: Database, loser: Database) -> tuple[Undone, ...]:
-    """Return the changes that are only in *loser*, and gone once *winner* has replaced it.
+    """Return the changes that exist only in *loser* and are lost when *winner* replaces it.
 
-    A guest's file is the same one wherever it stands, for it moves with its guest. Of two writes to one file the later
-    one counts. What both have alike was written before they parted; so what one of them alone has was deleted by the
-    other where it is older than that, and made since where it is newer. The last writes before may be taken for later
-    ones where no file tells them apart: such a write is named, such a deletion is not.
+    A guest's file counts as the same file in any node's directory, because it moves with the guest. Of two writes to
+    one file, the later one counts. Writes that both copies share were made before the split. So a file that only one
+    copy has was deleted on the other side if it is older than the newest shared write, and was created after the split
+    if it is newer. The last writes before the split may be mistaken for later ones if no file tells them apart; such a
+    write is reported, but such a deletion is not.
     """
-    theirs, ours = _by_identity(winner), _by_identity(loser)
-    parted = max((write.version for key, (path, write) in ours.items() if theirs.get(key) == (path, write)), default=0)
+    winner_files, loser_files = _by_identity(winner), _by_identity(loser)
+    split_version = max(
+        (write.version for key, (path, write) in loser_files.items() if winner_files.get(key) == (path, write)),
+        default=0,
+    )
     changes = []
-    for key, (path, write) in ours.items():
-        other = theirs.get(key)
-        if write.at > other[1].at if other else write.version > parted:
+    for key, (path, write) in loser_files.items():
+        other = winner_files.get(key)
+        if write.at > other[1].at if other else write.version > split_version:
             changes.append(Undone(path, iso(write.at, UTC)))
     changes += [
-        Undone(path, None) for key, (path, write) in theirs.items() if key not in ours and write.version <= parted
+        Undone(path, None)
+        for key, (path, write) in winner_files.items()
+        if key not in loser_files and write.version <= split_version
     ]
     return tuple(sorted(changes, key=lambda change: change.path))
 
@@ -132,21 +139,23 @@ def _sides(facts: ClusterFacts, members: Membership) -> Iterator[_Apart]:
     record = conf_of_record(facts)
     groups: dict[int | str, list[tuple[NodeFacts, Database]]] = {}
     for node in facts.responding_nodes:
-        held = node.database.value if node.database else None
-        if held is None or in_no_cluster(node) or was_removed(node, record):
+        database = node.database.value if node.database else None
+        if database is None or in_no_cluster(node) or was_removed(node, record):
             continue
-        groups.setdefault(_group(node, members), []).append((node, held))
+        groups.setdefault(_group(node, members), []).append((node, database))
     for key, group in groups.items():
-        newest = max((held for _, held in group), key=lambda held: (held.last.version, held.last.at))
+        newest = max(
+            (database for _, database in group), key=lambda database: (database.last.version, database.last.at)
+        )
         quorate = isinstance(key, int) and members.partitions[key].quorate
         yield _Apart(tuple(node.name for node, _ in group), newest, key == 0, quorate)
 
 
 def _group(node: NodeFacts, members: Membership) -> int | str:
-    """Return the partition that shares its writes with the node, or the node's name where its pmxcfs is on its own."""
+    """Return the index of the partition that shares writes with *node*, or its name if its pmxcfs is isolated."""
     connected = node.members.value is not None and node.members.value.cluster is not None
-    places = (number for number, part in enumerate(members.partitions) if node.name in part.viewers)
-    return next(places, node.name) if connected else node.name
+    partitions = (number for number, part in enumerate(members.partitions) if node.name in part.viewers)
+    return next(partitions, node.name) if connected else node.name
 
 
 def _shown(side: _Apart, winner: _Apart) -> Side:
@@ -160,16 +169,16 @@ def _findings(sides: list[_Apart], shown: tuple[Side, ...]) -> Iterator[Finding]
         if not row.undone:
             continue
         losers, winners = ", ".join(side.nodes), ", ".join(sides[0].nodes)
-        what = f"{len(row.undone)} change{'s' if len(row.undone) > 1 else ''}"
-        evidence = [_told(one) for one in row.undone[:_SHOWN]]
+        changes = f"{len(row.undone)} change{'s' if len(row.undone) > 1 else ''}"
+        evidence = [_told(change) for change in row.undone[:_SHOWN]]
         if len(row.undone) > _SHOWN:
             evidence.append(f"and {len(row.undone) - _SHOWN} more; --json lists all")
         if side.main:
             for name in sides[0].nodes:
-                message = f"when {name} reconnects, its /etc/pve would overwrite {what} made on {losers}"
+                message = f"when {name} reconnects, its /etc/pve would overwrite {changes} made on {losers}"
                 yield APART_WOULD_TAKE_BACK.finding(name, message, evidence)
         else:
-            message = f"on reconnecting, /etc/pve of {winners} would overwrite {what} made on {losers}"
+            message = f"on reconnecting, /etc/pve of {winners} would overwrite {changes} made on {losers}"
             yield APART_WOULD_LOSE_WRITES.finding(losers, message, evidence, node=side.nodes[0])
 
 

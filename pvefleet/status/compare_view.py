@@ -1,4 +1,4 @@
-"""Text of ``cluster.compare``."""
+"""The terminal view of ``cluster.compare``."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pvefleet.views.rows import Cell, Column, print_rows
 
 
 def print_compare(report: CompareReport, console: Console) -> None:
-    """Print a line per side, the winner first, what each of them loses, and the findings."""
+    """Print one line per side with what it would lose, the winner first, and then the findings."""
     print_heading(report, [], console)
     console.print()
     if report.sides:

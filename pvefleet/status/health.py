@@ -1,4 +1,4 @@
-"""Findings of the checks beyond the status: keys, names, services, links, logins without pmxcfs."""
+"""Checks that only ``cluster.check`` runs: keys, name resolution, services, links, and logins without pmxcfs."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ from pvefleet.findings.links import LINK_FLAPPED, LINK_PACKETS_SMALL, LINK_SLOW,
 
 _SLOW_US = 5000
 _SMALL_MTU = 469
-"""What knet uses until path MTU discovery has ended."""
+"""The MTU that knet uses until path MTU discovery has finished."""
 _INSIDE_PVE = (".ssh/", "/root/.ssh/", "%h/.ssh/")
 _HA = frozenset({"pve-ha-crm", "pve-ha-lrm"})
 
 
 def health_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
-    """Yield what is wrong with each node's health, and what differs between the nodes."""
+    """Yield the health problems of each node, and the differences between the nodes."""
     yield from _differences(facts)
     off = _switched_off(facts, membership)
     if off:
@@ -76,9 +76,9 @@ def _names_agree(facts: ClusterFacts) -> Iterator[Finding]:
     seen: dict[str, dict[frozenset[str], list[str]]] = {}
     for node in facts.responding_nodes:
         for resolved in (node.health.names.value or ()) if node.health else ():
-            answers = frozenset(one for one in resolved.addresses if not _loopback(one))
+            answers = frozenset(address for address in resolved.addresses if not _loopback(address))
             if not answers and resolved.name == node.pve_name:
-                continue  # its own name: a finding of that node alone
+                continue  # _own_name reports that a node cannot resolve itself.
             seen.setdefault(resolved.name, {}).setdefault(answers, []).append(node.name)
     for name, views in seen.items():
         if len(views) > 1:
@@ -98,7 +98,7 @@ def _own_name(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
     own = names[0]
     if not own.addresses:
         yield OWN_NAME_RESOLVES_WRONG.finding(node.name, f"{node.name} cannot resolve its own hostname {own.name}")
-    elif any(_loopback(one) for one in own.addresses):
+    elif any(_loopback(address) for address in own.addresses):
         message = f"{node.name} resolves its own hostname {own.name} to a loopback address"
         yield OWN_NAME_RESOLVES_WRONG.finding(node.name, message, [", ".join(own.addresses)])
 
@@ -118,7 +118,7 @@ def _configuration(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
 
 
 def _switched_off(facts: ClusterFacts, membership: Membership) -> Mapping[str, Collection[str]]:
-    """Return by node the units of HA that were stopped in good order, where it was seen that no guest is under HA."""
+    """Return the cleanly stopped HA units of each node, but only if it is known that there are no HA resources."""
     view = ha_view(facts, membership)
     if view.resources is None or view.manager is None or view.used:
         return {}
@@ -133,7 +133,7 @@ def _switched_off(facts: ClusterFacts, membership: Membership) -> Mapping[str, C
 def _services(node: NodeFacts, health: HealthFacts, off: Collection[str]) -> Iterator[Finding]:
     for unit, state in health.units.value or ():
         pmxcfs_down = unit == "pve-cluster" and node.pmxcfs.value is not None and not node.pmxcfs.value.mounted
-        # That corosync is down is a finding of its own, as it is with pmxcfs.
+        # A stopped corosync has its own finding, and so does an unmounted pmxcfs.
         if state != "active" and unit != "corosync" and unit not in off and not pmxcfs_down:
             message = f"service {unit} is {state} on {node.name}"
             yield SERVICE_DOWN.finding(node.name, message, affected=(unit,), unit=unit)
@@ -150,17 +150,17 @@ def _links(facts: ClusterFacts, node: NodeFacts, health: HealthFacts, membership
         if trouble.retransmits:
             message = f"corosync on {node.name} logged {count(trouble.retransmits, 'retransmit')} in the last hour"
             yield RETRANSMITS.finding(node.name, message)
-    for one in health.knet.value or ():
-        if not one.connected or (node.quorum.value and one.nodeid == node.quorum.value.nodeid):
+    for stats in health.knet.value or ():
+        if not stats.connected or (node.quorum.value and stats.nodeid == node.quorum.value.nodeid):
             continue
-        name = membership.name_of(one.nodeid)
-        subject = f"{node.name}-{name}/link{one.link}"
-        path = f"corosync link {one.link} from {node.name} to {name}"
-        if one.latency_ave > _SLOW_US:
-            message = f"{path} has an average latency of {one.latency_ave / 1000:.1f} ms"
-            yield LINK_SLOW.finding(subject, message, [f"maximum latency: {one.latency_max / 1000:.1f} ms"])
-        if one.mtu <= _SMALL_MTU:
-            yield LINK_PACKETS_SMALL.finding(subject, f"{path} has an MTU of only {one.mtu} bytes")
+        name = membership.name_of(stats.nodeid)
+        subject = f"{node.name}-{name}/link{stats.link}"
+        path = f"corosync link {stats.link} from {node.name} to {name}"
+        if stats.latency_ave > _SLOW_US:
+            message = f"{path} has an average latency of {stats.latency_ave / 1000:.1f} ms"
+            yield LINK_SLOW.finding(subject, message, [f"maximum latency: {stats.latency_max / 1000:.1f} ms"])
+        if stats.mtu <= _SMALL_MTU:
+            yield LINK_PACKETS_SMALL.finding(subject, f"{path} has an MTU of only {stats.mtu} bytes")
 
 
 def _logins(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
@@ -171,13 +171,13 @@ def _logins(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
 
 
 def unanswered(node: NodeFacts) -> Iterator[Finding]:
-    """Yield what of the node's health could not be read, unless a finding about its daemon says so already."""
+    """Yield a finding for each health source that could not be read, unless a finding about its daemon covers it."""
     health = node.health
     if health is None:
         return
     daemons = {health.knet.source} if node.quorum.problem else set()
     if in_no_cluster(node):
         daemons |= {health.authkey.source, health.conf_test.source}
-    observations = [getattr(health, one.name) for one in fields(health)]
+    observations = [getattr(health, field.name) for field in fields(health)]
     observations += [node.host_key_known] if node.host_key_known else []
     yield from node_health.unanswered(node, observations, daemons)

@@ -1,4 +1,4 @@
-"""Disks that are full, and storages that are not online."""
+"""Checks for full disks and offline storages."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from pvefleet.findings.storage import DISK_FULL, STORAGE_SILENT
 from pvefleet.status.health_check import HealthCheck
 
 _LEAST_FREE = 100 * 2**20
-"""Bytes that a node's own disk has left at least."""
+"""The minimum free space on a node's root disk, in bytes."""
 _FULL = 0.95
 
 
 def storage_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield one finding for each node that lacks room, and one for each storage that is offline somewhere."""
+    """Yield one finding for each node that lacks disk space, and one for each storage that is offline on any node."""
     offline: dict[str, list[str]] = {}
     for node in facts.responding_nodes:
         if full := tuple(_full(node)):
             yield DISK_FULL.finding(node.name, f"{node.name}: {full[0]}", full[1:])
-        for one in node[ROOM].storages.value or ():
-            if one.status == "inactive":
-                offline.setdefault(one.name, []).append(node.name)
+        for storage in node[ROOM].storages.value or ():
+            if storage.status == "inactive":
+                offline.setdefault(storage.name, []).append(node.name)
     for name, nodes in offline.items():
         yield STORAGE_SILENT.finding(name, f"storage {name} is not online on {listed(nodes)}", node=nodes[0])
 
@@ -34,9 +34,9 @@ def _full(node: NodeFacts) -> Iterator[str]:
     free = node.preflight.free.value if node.preflight else None
     if free is not None and free < _LEAST_FREE:
         yield f"the root disk has only {size(free)} free"
-    for one in node[ROOM].storages.value or ():
-        if one.total and (used := 1 - one.available / one.total) >= _FULL:
-            yield f"storage {one.name} is {used:.0%} full"
+    for storage in node[ROOM].storages.value or ():
+        if storage.total and (used := 1 - storage.available / storage.total) >= _FULL:
+            yield f"storage {storage.name} is {used:.0%} full"
 
 
 CHECKS = (HealthCheck(storage_findings, reads=(ROOM,), optional=(PREFLIGHT,)),)

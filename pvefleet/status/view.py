@@ -41,7 +41,7 @@ _NOTHING: Cell = ("-", "unseen")
 
 
 def print_status(report: StatusReport, console: Console) -> None:
-    """Print the whole status: the cluster in some lines, nodes, links, findings."""
+    """Print the cluster summary, the nodes, the links and the findings."""
     print_heading(report, status_lines(report), console)
     console.print()
     print_node_table(report.nodes, console, told=_evidence(report), qdevice=report.qdevice)
@@ -57,7 +57,7 @@ def print_status(report: StatusReport, console: Console) -> None:
 
 
 def print_nodes(report: NodesReport, console: Console) -> None:
-    """Print the nodes with everything that is known of them."""
+    """Print the detailed node table and the findings."""
     print_node_table(report.nodes, console, told=_evidence(report), detailed=True)
     console.print()
     print_wrong(report, console)
@@ -93,7 +93,10 @@ def status_lines(report: StatusReport) -> list[Line]:
         lines.append(("HA", ha_text(report.ha)))
     if report.replication is not None:
         lines.append(("Replication", summary_line(report.replication)))
-    lines += [("" if number else "Overrides", Text(one.message, "warn")) for number, one in enumerate(report.overrides)]
+    lines += [
+        ("" if number else "Overrides", Text(override.message, "warn"))
+        for number, override in enumerate(report.overrides)
+    ]
     return lines
 
 
@@ -105,9 +108,9 @@ def print_node_table(
     detailed: bool = False,
     qdevice: QdeviceRow | None = None,
 ) -> None:
-    """Print one line per node, and one for the QDevice; on narrow terminals the less urgent columns go first.
+    """Print one line per node and one for the QDevice. Narrow terminals drop the less important columns first.
 
-    What the findings have *told* is not said again.
+    Notes in *told* are omitted, because the findings already show them.
     """
     print_rows(*node_table(nodes, detailed=detailed or shows_all(console), qdevice=qdevice), console)
     for node in nodes:
@@ -139,13 +142,13 @@ def node_table(
 
 
 def _links_well(report: StatusReport) -> bool:
-    """Is every link connected but those of nodes that are down? Then nobody has to see them all."""
+    """Return whether all links are connected, except those of offline nodes. The link matrix can then be omitted."""
     down = {node.name for node in report.nodes if node.state is NodeState.OFFLINE}
     return all(row.state is LinkState.CONNECTED or {row.source, row.target} & down for row in report.links)
 
 
 def _evidence(report: ClusterReport) -> Collection[str]:
-    return {line for one in report.findings for line in one.evidence}
+    return {line for finding in report.findings for line in finding.evidence}
 
 
 def _known(value: Any, shown: Callable[[Any], str] = str) -> Cell:
@@ -179,11 +182,11 @@ _COLUMNS: tuple[_NodeColumn, ...] = (
     (Column("VERSION", gives=4, drops=True), lambda node: _known(node.version or None)),
     (
         Column("ADDRESSES", gives=2, drops=True),
-        lambda node: _known("  ".join(one.address for one in node.addresses) or None),
+        lambda node: _known("  ".join(link.address for link in node.addresses) or None),
     ),
 )
 _VOTES: _NodeColumn = (Column("VOTES", right=True, gives=5, drops=True), lambda node: _known(node.votes))
-"""A vote each is what everybody has, and the quorum line counts them."""
+"""Normally hidden: every node has one vote, and the quorum line shows the total."""
 _DETAILS: tuple[_NodeColumn, ...] = (
     (Column("ID", right=True, gives=6, drops=True), lambda node: _known(node.nodeid)),
     (Column("CONFIG", right=True, gives=9, drops=True), lambda node: _known(node.config_version)),

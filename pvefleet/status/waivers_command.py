@@ -1,4 +1,4 @@
-"""The waivers file: which findings somebody lives with, who answers for that, why, and until when."""
+"""Load the waivers file, which lists accepted findings with an owner, a reason and an expiry date."""
 
 from __future__ import annotations
 
