@@ -17,7 +17,7 @@ from typing import Generic, TypeVar
 
 from pvefleet.facts.sources import Alike, Answers, Source
 
-T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
 
 
 class _EnumSpelling(type):
@@ -55,7 +55,7 @@ class Section(metaclass=_EnumSpelling):
         return self.name < other.name
 
 
-class ParsedSection(Section, Generic[T]):
+class ParsedSection(Section, Generic[T_co]):
     """A section with a value for each node, which is read as ``node[SECTION]``.
 
     Attributes:
@@ -64,7 +64,7 @@ class ParsedSection(Section, Generic[T]):
     """
 
     def __init__(
-        self, name: str, sources: Sequence[Source], parse: Callable[[PollAnswers], T], *, notes_only: bool = False
+        self, name: str, sources: Sequence[Source], parse: Callable[[PollAnswers], T_co], *, notes_only: bool = False
     ) -> None:
         super().__init__(name, sources, notes_only=notes_only)
         self.parse = parse
