@@ -71,8 +71,7 @@ class RenewCertificates(Procedure[Premise]):
     def next_command(self) -> str:
         return f"{PROGRAM} cluster.certs"
 
-    @property
-    def afterwards(self) -> tuple[str, ...]:
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:  # noqa: ARG002
         return ("Update the fingerprint on backup servers and API clients that pin the old certificate.",)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
