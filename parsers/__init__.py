@@ -1,14 +1,14 @@
-"""Native text of Proxmox VE and corosync to frozen records, one module per command or file format.
+"""Parse the native output of Proxmox VE and corosync into frozen records, with one module per command or file format.
 
-Nothing is imported until it is asked for: ``parsers.get("corosync_quorumtool")`` and ``parsers.corosync_quorumtool``
-load one module each. A parser module has
+Modules are imported on demand: ``parsers.get("corosync_quorumtool")`` and ``parsers.corosync_quorumtool`` each load a
+single module. Every parser module provides:
 
-* ``read(text) -> record``: pure and strict, a :class:`parsers.errors.ParseError` for anything it does not know;
-* ``parse(data, raw=False, quiet=False)`` and ``info``: the same in the shape of the jc project, for
+* ``read(text) -> record``: pure and strict. It raises :class:`parsers.errors.ParseError` for unrecognized input.
+* ``parse(data, raw=False, quiet=False)`` and ``info``: the same parser with the interface of the jc project, for
   ``jc.parse(module, text)``.
 
-Parsers judge text, not success. Where a command prints nothing, or a file may be empty, no text at all is an answer:
-check the exit status before you believe it.
+Parsers check the text, not whether the command succeeded. Empty input is valid for commands that may print nothing and
+for files that may be empty, so check the exit status before you trust the result.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""The tree of a corosync.conf: comments, settings, sections, as they stand in the file or as they are to be written.
+"""The syntax tree of corosync.conf: comments, settings and sections, either read from the file or newly created.
 
-corosync's own rules: one item a line, comments only on lines of their own, ``name {`` opens and ``}`` closes a section.
+The syntax is corosync's: one item per line, comments only on their own lines, and sections as ``name {`` … ``}``.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _REPEATED = frozenset({"interface", "node", "subsys", "logger_subsys", "service"
 
 @dataclass(frozen=True, slots=True)
 class Comment:
-    """A comment line or a blank line, as it stands in the file."""
+    """A comment line or a blank line, verbatim."""
 
     text: str
     line: int = 0
@@ -34,9 +34,9 @@ class Setting:
 
     Attributes:
         key: the key.
-        value: the value, without blanks around it.
-        line: where it stands; 0 if it was not read from a file.
-        raw: the line as it stands in the file; empty for a setting that is to be written anew.
+        value: the value, without surrounding whitespace.
+        line: the line number; 0 if the setting was not read from a file.
+        raw: the original line; empty for a new or changed setting, which is formatted when written.
     """
 
     key: str
@@ -50,11 +50,11 @@ class Section:
     """One ``name { … }``.
 
     Attributes:
-        name: the name.
-        items: what stands in it, in order.
-        line: where it opens; 0 if it was not read from a file.
-        opening: the opening line as it stands in the file; empty for a section that is to be written anew.
-        closing: the closing line, likewise.
+        name: the section's name.
+        items: the section's content, in order.
+        line: the number of the opening line; 0 if the section was not read from a file.
+        opening: the original opening line; empty for a new section, which is formatted when written.
+        closing: the original closing line; likewise empty for a new section.
     """
 
     name: str
@@ -64,11 +64,11 @@ class Section:
     closing: str = ""
 
     def setting(self, key: str) -> Setting | None:
-        """Return the setting in force for *key*: the last one, as corosync takes it, if it stands more than once."""
+        """Return the effective setting for *key*. As in corosync, the last one wins if the key is repeated."""
         return next((item for item in reversed(self.items) if isinstance(item, Setting) and item.key == key), None)
 
     def get(self, key: str) -> str | None:
-        """Return the value in force for *key*, or None."""
+        """Return the effective value of *key*, or None."""
         setting = self.setting(key)
         return None if setting is None else setting.value
 
@@ -77,11 +77,11 @@ class Section:
         return tuple((item.key, item.value) for item in self.items if isinstance(item, Setting))
 
     def sections(self, name: str) -> tuple[Section, ...]:
-        """Return the sections *name* directly in this one."""
+        """Return the direct subsections called *name*."""
         return tuple(item for item in self.items if isinstance(item, Section) and item.name == name)
 
     def with_setting(self, key: str, value: str) -> Section:
-        """Return this section with *key* set to *value*: in its place if it is there, else at the end."""
+        """Return a copy with *key* set to *value*. An existing setting keeps its position; a new one is appended."""
         if self.setting(key) is None:
             return replace(self, items=(*self.items, Setting(key, value)))
         items = tuple(
@@ -99,10 +99,10 @@ Item = Comment | Setting | Section
 
 
 def read_items(source: Source) -> tuple[Item, ...]:
-    """Return what stands at the top level of the file.
+    """Return the top-level items of the file.
 
     Raises:
-        ParseError: a line is not understood, a brace is missing, or a setting stands outside all sections.
+        ParseError: a line is not understood, a brace is missing, or a setting is outside all sections.
     """
     raw_lines = source.original.split("\n")
     open_sections: list[tuple[int, str, str, list[Item]]] = [(0, "", "", [])]
@@ -130,18 +130,18 @@ def read_items(source: Source) -> tuple[Item, ...]:
 
 
 def write_items(items: tuple[Item, ...], depth: int = 0) -> list[str]:
-    """Return the lines of *items*: as they were read, or two blanks a level where they are new."""
-    blanks = "  " * depth
+    """Return the lines of *items*: verbatim if they were read, or indented by two spaces per level if they are new."""
+    indent = "  " * depth
     lines: list[str] = []
     for item in items:
         if isinstance(item, Comment):
             lines.append(item.text)
         elif isinstance(item, Setting):
-            lines.append(item.raw or f"{blanks}{item.key}: {item.value}")
+            lines.append(item.raw or f"{indent}{item.key}: {item.value}")
         else:
-            lines.append(item.opening or f"{blanks}{item.name} {{")
+            lines.append(item.opening or f"{indent}{item.name} {{")
             lines.extend(write_items(item.items, depth + 1))
-            lines.append(item.closing or f"{blanks}}}")
+            lines.append(item.closing or f"{indent}}}")
     return lines
 
 
@@ -160,7 +160,7 @@ def canonical_items(items: tuple[Item, ...]) -> tuple[Item, ...]:
 
 
 def objections(items: tuple[Item, ...]) -> list[tuple[int, str]]:
-    """Return line numbers and reasons why corosync or Proxmox VE would not read *items* as they are meant."""
+    """Return the lines of *items* that corosync or Proxmox VE would misread, as line number and reason."""
     found: list[tuple[int, str]] = []
     keys: set[str] = set()
     for item in items:

@@ -1,4 +1,4 @@
-"""What corosync's QDevice tools print: ``Key:<tabs>value`` lines, under headings or indented, and node lists."""
+"""The output format of corosync's QDevice tools: ``Key:<tabs>value`` lines, headed or indented, and node lists."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _WHOLE = re.compile(r"[0-9]{1,10}")
 
 
 class Values:
-    """``Key: value`` pairs of one block; what nobody takes is left over as extra."""
+    """The ``Key: value`` pairs of one block. Pairs that the parser does not consume remain as extras."""
 
     def __init__(self, source: Source, what: str, line: int) -> None:
         self._source = source
@@ -21,10 +21,10 @@ class Values:
         self._list = ""
 
     def add(self, text: str, number: int) -> None:
-        """Take in one line.
+        """Add one line.
 
         Raises:
-            ParseError: it is not a pair, or its key stands twice.
+            ParseError: the line is not a pair, or its key is a duplicate.
         """
         match = _PAIR.fullmatch(text)
         if match is None:
@@ -35,7 +35,7 @@ class Values:
         self._list = "" if match[2] else match[1]
 
     def add_below(self, text: str, number: int) -> None:
-        """Take in an indented line: it belongs to the key before it."""
+        """Add an indented line to the value of the preceding key."""
         if not self._list:
             raise self._source.error("indented line outside a list", number)
         value, line = self._values[self._list]
@@ -46,25 +46,25 @@ class Values:
         return self._values.pop(key, (None, 0))[0]
 
     def required(self, key: str) -> str:
-        """Remove and return the value of *key*, which must be there and not be empty."""
+        """Remove and return the value of *key*, which must be present and not empty."""
         value, line = self._values.pop(key, ("", self._line))
         if not value:
             raise self._source.error(f"{key!r} is missing in {self._what}", line)
         return value
 
     def integer(self, key: str) -> int | None:
-        """Remove and return the whole number at *key*, or None."""
+        """Remove and return the integer at *key*, or None."""
         if key not in self._values:
             return None
         value, line = self._values.pop(key)
         return self._source.integer(value, key, line)
 
     def nodes(self, key: str) -> tuple[int, ...]:
-        """Remove and return the node ids of a list: ``1, 2, 3`` or one ``0<tab>Node ID = 1`` a line."""
+        """Remove and return a list of node IDs: ``1, 2, 3``, or one ``0<tab>Node ID = 1`` per line."""
         value, line = self._values.pop(key, ("", 0))
         ids: list[int] = []
-        for word in value.split("\n" if "=" in value else ","):
-            number = re.sub(r"^[0-9]+\tNode ID = ([0-9]+)(?:, .*)?$", r"\1", word.strip())
+        for entry in value.split("\n" if "=" in value else ","):
+            number = re.sub(r"^[0-9]+\tNode ID = ([0-9]+)(?:, .*)?$", r"\1", entry.strip())
             if not _WHOLE.fullmatch(number) and value:
                 raise self._source.error(f"{key} is not a list of node IDs", line)
             if number:
@@ -72,5 +72,5 @@ class Values:
         return tuple(ids)
 
     def rest(self) -> tuple[tuple[str, str], ...]:
-        """Return what nobody took."""
+        """Return the pairs that have not been consumed."""
         return tuple((key, value) for key, (value, _) in self._values.items())

@@ -1,6 +1,6 @@
 """Strict reading of the JSON that pmxcfs and the Perl daemons write.
 
-Duplicate keys, NaN and trailing text are errors. Perl writes a number now as ``1``, now as ``"1"``: both are read.
+Duplicate keys, NaN and trailing text are errors. Perl writes a number as either ``1`` or ``"1"``; both are accepted.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ _NUMBER = re.compile(r"-?[0-9]{1,20}")
 _FRACTION = re.compile(r"-?[0-9]{1,20}(?:\.[0-9]{1,20})?(?:[eE][-+]?[0-9]{1,3})?")
 
 Value = Any
-"""What JSON can hold; every use goes through the checks below."""
+"""Any JSON value. Every use goes through the checks of :class:`Document`."""
 
 
 class Document:
-    """One JSON document and the errors about it.
+    """A JSON document, with typed accessors that raise :class:`ParseError`.
 
     Args:
         parser: name of the parser, for errors.
@@ -43,12 +43,12 @@ class Document:
             raise self._source.error(f"invalid JSON: {error}") from None
 
     def _object(self, pairs: list[tuple[str, Value]]) -> dict[str, Value]:
-        made = dict(pairs)
-        if len(made) != len(pairs):
+        mapping = dict(pairs)
+        if len(mapping) != len(pairs):
             keys = [key for key, _ in pairs]
-            twice = next(key for key in keys if keys.count(key) > 1)
-            raise self._source.error(f"duplicate key {twice!r}")
-        return made
+            duplicate = next(key for key in keys if keys.count(key) > 1)
+            raise self._source.error(f"duplicate key {duplicate!r}")
+        return mapping
 
     def _constant(self, word: str) -> NoReturn:
         raise self._source.error(f"{word} is not a valid JSON number")
@@ -76,20 +76,20 @@ class Document:
         return value
 
     def required(self, mapping: dict[str, Value], key: str, what: str) -> Value:
-        """Return ``mapping[key]``, which must be there."""
+        """Return ``mapping[key]``, which must be present."""
         if key not in mapping:
             raise self.error(f"{key!r} is missing in {what}")
         return mapping[key]
 
     def text(self, mapping: dict[str, Value], key: str, what: str) -> str:
-        """Return the text at *key*."""
+        """Return the string at *key*."""
         value = self.required(mapping, key, what)
         if not isinstance(value, str):
             raise self.error(f"{key!r} of {what} is not a string")
         return value
 
     def integer(self, mapping: dict[str, Value], key: str, what: str) -> int:
-        """Return the whole number at *key*, written as a number or as text."""
+        """Return the integer at *key*, written as a number or as text."""
         value = self.required(mapping, key, what)
         if isinstance(value, str) and _NUMBER.fullmatch(value):
             value = int(value)
@@ -111,7 +111,7 @@ class Document:
         return float(value)
 
     def flag(self, mapping: dict[str, Value], key: str, what: str) -> bool:
-        """Return the truth at *key*, written as 0, 1, "0", "1", "", true or false."""
+        """Return the boolean at *key*, written as 0, 1, "0", "1", "", true or false."""
         value = self.required(mapping, key, what)
         if isinstance(value, bool):
             return value
@@ -122,7 +122,7 @@ class Document:
         raise self.error(f"{key!r} of {what} is neither 0 nor 1")
 
     def extra(self, mapping: dict[str, Value], known: frozenset[str]) -> tuple[tuple[str, str], ...]:
-        """Return what stands in *mapping* beside the *known* keys: text as it is, everything else as JSON."""
+        """Return the items of *mapping* whose keys are not *known*: strings unchanged, other values as JSON."""
         return tuple(
             (key, value if isinstance(value, str) else json.dumps(value, ensure_ascii=False))
             for key, value in mapping.items()

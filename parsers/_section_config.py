@@ -1,8 +1,8 @@
 """Proxmox VE's section files: ``type: id``, indented ``key value`` lines, and a blank line at the end of each section.
 
-storage.cfg, replication.cfg and the files of the HA stack are written so. ``ha-manager config`` prints the same
-without the blank after the colon. Lines that begin with ``#`` are comments, which Proxmox VE drops when it next
-writes the file.
+storage.cfg, replication.cfg and the HA configuration files have this format. ``ha-manager config`` prints it without
+the space after the colon. Lines that begin with ``#`` are comments, which Proxmox VE drops when it next writes the
+file.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ class ConfigSection:
     """One section.
 
     Attributes:
-        type: what stands before the colon.
-        id: what stands after it.
-        line: number of the heading.
-        options: key, value and line number; the value is empty for a bare key.
+        type: the part of the header before the colon.
+        id: the part of the header after the colon.
+        line: the line number of the header.
+        options: the value and line number for each key; the value is empty for a bare key.
     """
 
     type: str
@@ -38,7 +38,7 @@ class ConfigSection:
         return self.options[key][0] if key in self.options else None
 
     def extra(self, known: frozenset[str]) -> tuple[tuple[str, str], ...]:
-        """Return the options beside the *known* ones."""
+        """Return the options whose keys are not *known*."""
         return tuple((key, value) for key, (value, _) in self.options.items() if key not in known)
 
 
@@ -47,10 +47,10 @@ class Sections:
 
     Args:
         parser: name of the parser, for errors.
-        text: contents of the file; empty if there is nothing in it.
+        text: contents of the file, which may be empty.
 
     Raises:
-        ParseError: a line is not understood, or a section or an option stands twice.
+        ParseError: a line is not understood, or a section or an option occurs twice.
     """
 
     def __init__(self, parser: str, text: str) -> None:
@@ -78,14 +78,14 @@ class Sections:
                 raise self._source.error("expected a section header or an option", number)
 
     def required(self, section: ConfigSection, key: str) -> str:
-        """Return the value of *key*, which must be there."""
+        """Return the value of *key*, which must be present."""
         value = section.get(key)
         if not value:
             raise self._source.error(f"{key!r} is missing in this section", section.line)
         return value
 
     def integer(self, section: ConfigSection, key: str) -> int | None:
-        """Return the whole number at *key*, or None if it is not set."""
+        """Return the integer at *key*, or None if it is not set."""
         if key not in section.options:
             return None
         value, line = section.options[key]
@@ -99,22 +99,22 @@ class Sections:
         return self._source.fraction(value, key, line)
 
     def flag(self, section: ConfigSection, key: str) -> bool | None:
-        """Return the truth at *key*: bare or one of Proxmox VE's words; None if it is not set."""
+        """Return the boolean at *key*: a bare key or one of Proxmox VE's spellings. Return None if it is not set."""
         if key not in section.options:
             return None
         value, line = section.options[key]
         return self._source.choice(value.lower(), _TRUTH, key, line)
 
     def words(self, section: ConfigSection, key: str) -> tuple[str, ...]:
-        """Return the words of the list at *key*, divided by commas, semicolons or blanks."""
+        """Return the entries of the list at *key*, which are separated by commas, semicolons or whitespace."""
         value = section.get(key) or ""
         return tuple(word for word in re.split(r"[,;\s]+", value) if word)
 
     def priorities(self, section: ConfigSection, key: str) -> tuple[tuple[str, int | None], ...]:
-        """Return the words of a list such as ``pve1:2,pve2`` with the numbers behind the colons."""
+        """Return the entries of a list such as ``pve1:2,pve2``, each with the priority after its colon."""
         found: list[tuple[str, int | None]] = []
-        for word in self.words(section, key):
-            name, colon, number = word.partition(":")
+        for entry in self.words(section, key):
+            name, colon, number = entry.partition(":")
             line = section.options[key][1]
             if not name:
                 raise self._source.error(f"{key} has an entry without a node name", line)

@@ -1,4 +1,4 @@
-"""The outward shape of a parser: plain lists and dictionaries, and the description that jc expects of a module."""
+"""The jc interface of a parser: results as plain lists and dictionaries, and the metadata that jc expects."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from typing import Any
 
 @dataclass(frozen=True)
 class Info:
-    """What jc wants to know about a parser module. Not slotted: jc reads it with ``vars()``.
+    """The metadata that jc expects of a parser module. The class has no slots, because jc reads it with ``vars()``.
 
     Attributes:
-        description: one line: what is parsed.
+        description: one line that names the parsed command or file.
         tags: ``("command",)`` or ``("file",)``.
-        magic_commands: the command lines whose output it is.
+        magic_commands: the command lines whose output the parser reads.
     """
 
     description: str
@@ -30,7 +30,7 @@ def shape(record: Any, raw: bool = False) -> Any:
 
     Args:
         record: a dataclass, a tuple, a list, a dictionary, or a scalar.
-        raw: give numbers and truth values as text, as jc's unprocessed output does.
+        raw: return numbers and booleans as strings, like jc's unprocessed output.
     """
     if is_dataclass(record) and not isinstance(record, type):
         return {field.name: shape(getattr(record, field.name), raw) for field in fields(record)}

@@ -1,6 +1,6 @@
-"""Lines of native text, strict conversions of words in them, and errors that name the line.
+"""A parser's input: its lines, strict conversions of their tokens, and errors that name the line.
 
-Conversions never guess: no default, no sign where none can be, ASCII digits only.
+Conversions never guess: they have no defaults, accept no sign on unsigned values, and accept only ASCII digits.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ class Source:
 
     Args:
         parser: name of the parser, for errors.
-        text: what the command printed or the file holds; lines may end in LF or CRLF.
+        text: the command's output or the file's content; lines may end in LF or CRLF.
 
     Attributes:
         original: the text as it was given.
         text: the text with LF only.
-        lines: the lines without their ends; a final line end does not make an empty last line.
+        lines: the lines without terminators; a final newline does not add an empty line.
     """
 
     __slots__ = ("lines", "original", "parser", "text")
@@ -51,7 +51,7 @@ class Source:
         return ParseError(self.parser, reason, beginning)
 
     def refuse_nothing(self) -> None:
-        """Raise ParseError if there is no text at all."""
+        """Raise ParseError if the text is empty or only whitespace."""
         if not self.text.strip():
             raise self.error("the input is empty")
 
@@ -61,7 +61,7 @@ class Source:
             raise self.error("got an error message instead of the file contents", 1)
 
     def integer(self, word: str, what: str, line: int = 0) -> int:
-        """Return *word*, decimal or 0x…, as a whole number of at most 64 bits without sign."""
+        """Convert *word*, decimal or 0x…, to an unsigned integer of at most 64 bits."""
         if _DECIMAL.fullmatch(word):
             number = int(word)
         elif _HEXADECIMAL.fullmatch(word):
@@ -79,14 +79,14 @@ class Source:
         return float(word)
 
     def choice(self, word: str, choices: dict[str, bool], what: str, line: int = 0) -> bool:
-        """Return the meaning of *word*, which must be one of *choices*."""
+        """Return the value that *choices* maps *word* to. Any other token is an error."""
         if word not in choices:
             raise self.error(f"{what} is not one of {', '.join(choices)}", line)
         return choices[word]
 
 
 def percent_decoded(text: str) -> str:
-    """Return *text* with ``%C3%BC`` and the like decoded as UTF-8: so Proxmox VE stores descriptions and comments."""
+    """Decode escapes such as ``%C3%BC`` as UTF-8. Proxmox VE stores descriptions and comments in this form."""
     if "%" not in text:
         return text
     return _PERCENT.sub(lambda match: bytes.fromhex(match[0].replace("%", "")).decode("utf-8", "replace"), text)

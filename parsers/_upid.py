@@ -1,4 +1,4 @@
-"""UPIDs: the names of Proxmox VE's tasks."""
+"""UPIDs: the unique IDs of Proxmox VE's tasks."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ PATTERN = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Upid:
-    """The name of one task.
+    """The ID of one task.
 
     Attributes:
-        text: the name as it stands, ``UPID:node:…:``.
-        node: the node it runs on.
-        pid: its process.
-        pstart: start of that process, in clock ticks since boot.
-        starttime: its start, in seconds since the epoch.
-        type: what it does, such as ``qmstart``, ``clusterjoin``.
-        id: what it does it to, such as a guest's number; may be empty.
-        user: who started it.
+        text: the complete UPID, ``UPID:node:…:``.
+        node: the node on which the task runs.
+        pid: the task's process ID.
+        pstart: the start time of that process, in clock ticks since boot.
+        starttime: the task's start time, in seconds since the epoch.
+        type: the task type, such as ``qmstart`` or ``clusterjoin``.
+        id: the object of the task, such as a VMID; may be empty.
+        user: the user who started the task.
     """
 
     text: str

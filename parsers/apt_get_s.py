@@ -31,12 +31,12 @@ _CONFIGURE = re.compile(r"Conf \S+ \(.*\)(?: \[[^\]]*\])*")
 
 @dataclass(frozen=True, slots=True)
 class PackageChange:
-    """One package that would come, go, or change.
+    """A package that would be installed, removed or upgraded.
 
     Attributes:
-        name: its name, with ``:ARCH`` where it is not of the machine's own.
-        old: the version that is there; None for a new one.
-        new: the version that comes; None for one that would be removed.
+        name: the package name, with ``:ARCH`` for a foreign architecture.
+        old: the installed version; None for a new package.
+        new: the version to be installed; None for a package that would be removed.
     """
 
     name: str
@@ -46,7 +46,7 @@ class PackageChange:
 
 @dataclass(frozen=True, slots=True)
 class Upgrade:
-    """What an upgrade would do, by apt's own count and package by package."""
+    """The effect of an upgrade: apt's summary counts, and the individual packages."""
 
     upgraded: int
     new: int
@@ -59,36 +59,38 @@ class Upgrade:
 def read(text: str) -> Upgrade:
     """Read ``apt-get -s dist-upgrade``.
 
-    What stands before the line with the numbers says the same in words, and is left out.
+    The text before apt's summary line repeats the same information, and is ignored.
 
     Raises:
-        ParseError: that line is missing, one behind it is not understood, or there are fewer packages than it says.
+        ParseError: the summary line is missing, a later line is not understood, or too few packages are listed.
     """
     source = Source(NAME, text)
     source.refuse_nothing()
-    at = next((number for number, line in enumerate(source.lines) if _COUNTS.fullmatch(line)), None)
-    if at is None:
+    summary_index = next((number for number, line in enumerate(source.lines) if _COUNTS.fullmatch(line)), None)
+    if summary_index is None:
         raise source.error("apt's summary line with the package counts is missing")
-    counts = _COUNTS.fullmatch(source.lines[at])
+    counts = _COUNTS.fullmatch(source.lines[summary_index])
     assert counts is not None
-    upgraded, new, removed, kept_back = (source.integer(word, "a package count", at + 1) for word in counts.groups())
+    upgraded, new, removed, kept_back = (
+        source.integer(word, "a package count", summary_index + 1) for word in counts.groups()
+    )
     installs: dict[str, PackageChange] = {}
     removals: dict[str, PackageChange] = {}
-    for number, line in enumerate(source.lines[at + 1 :], at + 2):
+    for number, line in enumerate(source.lines[summary_index + 1 :], summary_index + 2):
         if match := _INSTALL.fullmatch(line):
             installs[match[1]] = PackageChange(match[1], match[2], match[3])
-            # One that is only out of the way for a moment is no removal.
+            # A package that is removed only temporarily does not count as a removal.
             removals.pop(match[1], None)
         elif match := _REMOVAL.fullmatch(line):
             removals[match[1]] = PackageChange(match[1], match[2], None)
         elif not (_CONFIGURE.fullmatch(line) or _HALF.fullmatch(line)):
             raise source.error("unrecognized action in the apt-get output", number)
     if len(installs) < upgraded + new or len(removals) < removed:
-        raise source.error("fewer packages are listed than apt's summary line reports", at + 1)
+        raise source.error("fewer packages are listed than apt's summary line reports", summary_index + 1)
     return Upgrade(upgraded, new, removed, kept_back, tuple(installs.values()), tuple(removals.values()))
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result

@@ -1,4 +1,4 @@
-"""``ceph osd dump --format json``: every OSD, and the flags that hold for all of them.
+"""``ceph osd dump --format json``: every OSD, and the cluster-wide OSD flags.
 
 Schema::
 
@@ -20,7 +20,7 @@ info = Info("`ceph osd dump` command parser", magic_commands=("ceph osd dump",))
 
 @dataclass(frozen=True, slots=True)
 class Osd:
-    """One OSD: does it answer, and does data belong on it?"""
+    """One OSD: whether it is up (responding) and in (assigned data)."""
 
     id: int
     is_up: bool
@@ -29,12 +29,12 @@ class Osd:
 
 @dataclass(frozen=True, slots=True)
 class OsdDump:
-    """The map of OSDs.
+    """The OSD map.
 
     Attributes:
-        epoch: its version.
-        flags: such as ``noout``, sorted.
-        osds: by number.
+        epoch: the version of the map.
+        flags: the cluster-wide flags, such as ``noout``, sorted.
+        osds: the OSDs, sorted by ID.
     """
 
     epoch: int
@@ -44,16 +44,16 @@ class OsdDump:
 
 
 def read(text: str) -> OsdDump:
-    """Read what ``ceph osd dump`` has printed.
+    """Read the output of ``ceph osd dump``.
 
     Raises:
-        ParseError: not JSON, a required key is missing, or an OSD stands twice.
+        ParseError: not JSON, a required key is missing, or an OSD occurs twice.
     """
     document = Document(NAME, text)
     top = document.mapping(document.top, "the document")
     listed = document.sequence(document.required(top, "osds", "the document"), "'osds'")
-    osds = sorted((_osd(document, one) for one in listed), key=lambda one: one.id)
-    if len({one.id for one in osds}) != len(osds):
+    osds = sorted((_osd(document, osd) for osd in listed), key=lambda osd: osd.id)
+    if len({osd.id for osd in osds}) != len(osds):
         raise document.error("duplicate OSD")
     return OsdDump(
         epoch=document.integer(top, "epoch", "the document"),
@@ -64,7 +64,7 @@ def read(text: str) -> OsdDump:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result
 

@@ -1,4 +1,4 @@
-"""``ceph osd ok-to-stop ID…``: would all data stay available without these OSDs? Exits 16 where it would not.
+"""``ceph osd ok-to-stop ID…``: whether all data stays available without these OSDs. Exit status 16 if it does not.
 
 Schema::
 
@@ -20,11 +20,11 @@ info = Info("`ceph osd ok-to-stop` command parser", magic_commands=("ceph osd ok
 
 @dataclass(frozen=True, slots=True)
 class OkToStop:
-    """Ceph's answer, with how many placement groups it rests on.
+    """Ceph's answer, with the numbers of placement groups that it is based on.
 
     Attributes:
-        num_not_ok_pgs: those that are or would be offline.
-        unknown_pgs: those whose state Ceph does not know; then it draws no conclusion.
+        num_not_ok_pgs: placement groups that are or would be offline.
+        unknown_pgs: placement groups in an unknown state. If there are any, Ceph draws no conclusion.
     """
 
     ok_to_stop: bool
@@ -35,7 +35,7 @@ class OkToStop:
 
 
 def read(text: str) -> OkToStop:
-    """Read what ``ceph osd ok-to-stop`` has printed; before Ceph 16 that is no JSON.
+    """Read the output of ``ceph osd ok-to-stop``. Versions before Ceph 16 do not print JSON.
 
     Raises:
         ParseError: not JSON, or a required key is missing.
@@ -55,6 +55,6 @@ def read(text: str) -> OkToStop:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result

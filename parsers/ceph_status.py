@@ -1,4 +1,4 @@
-"""``ceph status --format json``: what Ceph's monitors say of the whole.
+"""``ceph status --format json``: the overall state of Ceph, as its monitors report it.
 
 Schema::
 
@@ -27,12 +27,12 @@ class CephStatus:
 
     Attributes:
         health: ``HEALTH_OK``, ``HEALTH_WARN`` or ``HEALTH_ERR``.
-        checks: what speaks against HEALTH_OK, such as ``OSDMAP_FLAGS``.
+        checks: the failing health checks, such as ``OSDMAP_FLAGS``.
         quorum_names: the monitors in quorum.
-        monitors: how many there are.
-        pgs: how many placement groups there are.
-        pg_states: state, such as ``active+clean+scrubbing``, and how many are in it.
-        extra: keys not known here.
+        monitors: the total number of monitors.
+        pgs: the total number of placement groups.
+        pg_states: each state, such as ``active+clean+scrubbing``, with its number of placement groups.
+        extra: keys that this parser does not know.
     """
 
     fsid: str
@@ -49,7 +49,7 @@ class CephStatus:
 
 
 def read(text: str) -> CephStatus:
-    """Read what ``ceph status`` has printed.
+    """Read the output of ``ceph status``.
 
     Raises:
         ParseError: not JSON, or a required key is missing.
@@ -81,13 +81,13 @@ def read(text: str) -> CephStatus:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result
 
 
 def _monitors(document: Document, monmap: dict[str, Value]) -> int:
-    """Return how many monitors there are: before Ceph 15 they are listed."""
+    """Return the number of monitors. Versions before Ceph 15 list the monitors instead of counting them."""
     if "mons" in monmap:
         return len(document.sequence(monmap["mons"], "'mons'"))
     return document.integer(monmap, "num_mons", "'monmap'")

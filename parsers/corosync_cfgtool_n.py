@@ -1,7 +1,7 @@
 """``corosync-cfgtool -n``: which nodes this node reaches, over which links, and with what MTU. Since corosync 3.1.1.
 
-Only *reachable* other nodes and only links enabled to them are printed: a node that is cut off is absent, and a node
-alone prints the heading only. A link that is down lacks the word ``connected``. Exit status 0 in all of these cases.
+Only *reachable* peers and their enabled links are printed. An unreachable node is absent, and an isolated node prints
+only the heading. A link that is down lacks the flag ``connected``. The exit status is 0 in all of these cases.
 
 Schema::
 
@@ -41,10 +41,10 @@ class PeerLink:
         transport: protocol of this link; printed since 3.1.5.
         source: this node's address.
         target: the other node's address.
-        enabled: is the word ``enabled`` printed?
-        connected: does knet hear the other side on this link?
+        enabled: whether the flag ``enabled`` is printed.
+        connected: whether knet receives packets from the peer on this link.
         mtu: bytes of payload per packet; 1397 on an encrypted link over Ethernet, 469 before knet has measured it.
-        flags: all words printed before the MTU, known or not.
+        flags: all flags printed before the MTU, known or not.
     """
 
     number: int
@@ -62,8 +62,8 @@ class Peer:
     """One reachable node.
 
     Attributes:
-        nodeid: the node.
-        links: the links enabled to it.
+        nodeid: the peer's node ID.
+        links: the enabled links to the peer.
         extra: further lines, such as ``onwire (min/max/cur)``.
     """
 
@@ -74,12 +74,12 @@ class Peer:
 
 @dataclass(frozen=True, slots=True)
 class Reachability:
-    """Whom one node reaches.
+    """The peers that one node can reach.
 
     Attributes:
-        nodeid: the node that was asked.
+        nodeid: the ID of the local node.
         transport: ``knet``, ``udpu`` or ``udp``.
-        peers: the other nodes it reaches, in the order printed.
+        peers: the reachable peers, in the order printed.
     """
 
     nodeid: int
@@ -118,15 +118,17 @@ def read(text: str) -> Reachability:
             extra.append((pair[1], pair[2]))
         else:
             raise source.error("unrecognized line in the section of a reachable node", number)
-    for peer, (found, _) in peers.items():
-        if not found:
+    for peer, (peer_links, _) in peers.items():
+        if not peer_links:
             raise source.error(f"node {peer} is listed as reachable, but has no link")
-    made = tuple(Peer(peer, tuple(found), tuple(more)) for peer, (found, more) in peers.items())
-    return Reachability(nodeid, local[2], made)
+    records = tuple(
+        Peer(peer, tuple(peer_links), tuple(peer_extra)) for peer, (peer_links, peer_extra) in peers.items()
+    )
+    return Reachability(nodeid, local[2], records)
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result
 

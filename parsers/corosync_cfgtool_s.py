@@ -1,8 +1,8 @@
-"""``corosync-cfgtool -s``: this node's links, and to whom each one is connected.
+"""``corosync-cfgtool -s``: this node's links, and the peers that each link is connected to.
 
-Reads every form since corosync 2: ring status (2.x), list positions (3.0.0, 3.0.1), enabled/connected pairs (3.0.2,
-3.0.3), words (since 3.0.4), and the brief form (``-s -b``). The exit status says nothing: since 3.1.1 it is 0
-whatever is broken. Links that are absent from every peer are not printed; a cluster of one node shows link 0 only.
+Reads every format since corosync 2: ring status (2.x), list positions (3.0.0, 3.0.1), enabled/connected pairs (3.0.2,
+3.0.3), state names (since 3.0.4), and the brief format (``-s -b``). Do not rely on the exit status: since 3.1.1 it is 0
+even if links are down. A link that no peer has is not printed; a single-node cluster shows only link 0.
 
 Schema::
 
@@ -40,12 +40,12 @@ _BRIEF_STATES = {"n": LOCALHOST, "3": CONNECTED, "1": DISCONNECTED, "2": NOT_ENA
 
 @dataclass(frozen=True, slots=True)
 class LinkPeer:
-    """What one link knows about one node.
+    """The state of one link to one node.
 
     Attributes:
-        nodeid: the node; None in the forms that number nodes by their place in the node list.
-        position: that place, counted from 0; None where the node id is printed.
-        state: ``localhost``, ``connected``, ``disconnected``, ``disconnected (not enabled)``, or what else is printed.
+        nodeid: the node's ID; None in the formats that number nodes by their position in the node list.
+        position: that position, counted from 0; None if the node ID is printed.
+        state: ``localhost``, ``connected``, ``disconnected``, ``disconnected (not enabled)``, or any other text.
     """
 
     nodeid: int | None
@@ -60,9 +60,9 @@ class Link:
     Attributes:
         number: link number (ring number in corosync 2).
         transport: protocol of this link, such as ``udp``; printed since 3.1.5.
-        address: this node's address on it.
-        peers: the nodes; empty where only a summary is printed.
-        status: the summary (``ring 0 active with no faults``, ``OK``), if that is what is printed.
+        address: this node's address on the link.
+        peers: the state for each node; empty if only a summary is printed.
+        status: the summary (``ring 0 active with no faults``, ``OK``), if one is printed.
     """
 
     number: int
@@ -77,9 +77,9 @@ class LinkStatus:
     """The links of one node.
 
     Attributes:
-        nodeid: the node that was asked; not printed by 3.0.0 and 3.0.1.
+        nodeid: the ID of the local node; not printed by 3.0.0 and 3.0.1.
         transport: ``knet``, ``udpu`` or ``udp``; printed since 3.1.1.
-        links: its links, in the order printed.
+        links: the node's links, in the order printed.
     """
 
     nodeid: int | None
@@ -98,16 +98,16 @@ def read(text: str) -> LinkStatus:
     source.refuse_nothing()
     heading, lines = _heading(source)
     links: list[Link] = []
-    start: list[tuple[int, str]] = []
+    block: list[tuple[int, str]] = []
     for number, line in [*lines, (0, "LINK ID 0")]:
         if _LINK.fullmatch(line):
-            if start:
-                links.append(_link(source, start, heading[0]))
-            start = [(number, line)]
-        elif not start:
+            if block:
+                links.append(_link(source, block, heading[0]))
+            block = [(number, line)]
+        elif not block:
             raise source.error("unexpected text before the first link", number)
         elif line.strip():
-            start.append((number, line))
+            block.append((number, line))
     if not links:
         raise source.error("no link is listed")
     numbers = [link.number for link in links]
@@ -117,13 +117,13 @@ def read(text: str) -> LinkStatus:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result
 
 
 def _heading(source: Source) -> tuple[tuple[int | None, str | None], list[tuple[int, str]]]:
-    """Return local node id and transport, and the numbered lines below them."""
+    """Return the local node ID and transport, and the numbered lines below them."""
     lines = list(enumerate(source.lines, 1))
     nodeid: int | None = None
     transport: str | None = None
@@ -145,16 +145,16 @@ def _link(source: Source, lines: list[tuple[int, str]], local: int | None) -> Li
     assert heading is not None
     values: dict[str, str] = {}
     peers: list[LinkPeer] = []
-    for at, line in lines[1:]:
+    for line_number, line in lines[1:]:
         value = _VALUE.fullmatch(line)
         if value and value[1] not in values:
             values[value[1]] = value[2]
         elif line == "\tstatus:" and "status" not in values:
             values["status"] = ""
         elif values.get("status") == "" and (peer := _PEER.fullmatch(line)):
-            peers.append(_peer(source, peer, at))
+            peers.append(_peer(source, peer, line_number))
         else:
-            raise source.error("unrecognized line in the section of a link", at)
+            raise source.error("unrecognized line in the section of a link", line_number)
     address = values.get("addr") or values.get("id")
     if not address:
         raise source.error("this link has no address", number)

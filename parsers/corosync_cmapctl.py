@@ -1,4 +1,4 @@
-"""``corosync-cmapctl``: corosync's own map of settings and state, ``key (type) = value`` a line.
+"""``corosync-cmapctl``: corosync's runtime map of settings and state, with one ``key (type) = value`` per line.
 
 Reads the whole map, a part of it (``-b PREFIX``), one key (``-g KEY``) and the statistics (``-m stats``). Exit status
 0; a missing key with ``-g`` is 1 and ``Can't get key …``. Latencies in the statistics are microseconds.
@@ -36,7 +36,7 @@ class CmapEntry:
     Attributes:
         key: dotted name, such as ``totem.config_version``.
         type: ``str``, ``u8`` … ``u64``, ``i8`` … ``i64``, ``flt``, ``dbl``, ``bin``.
-        value: as printed, trailing blanks included.
+        value: the value as printed, including trailing spaces.
     """
 
     key: str
@@ -46,7 +46,7 @@ class CmapEntry:
 
 @dataclass(frozen=True, slots=True)
 class CmapDump:
-    """The map, or the part of it that was asked for."""
+    """The map, or the requested part of it."""
 
     entries: tuple[CmapEntry, ...]
     _index: Mapping[str, CmapEntry] = field(init=False, repr=False, compare=False)
@@ -55,15 +55,15 @@ class CmapDump:
         object.__setattr__(self, "_index", MappingProxyType({entry.key: entry for entry in self.entries}))
 
     def get(self, key: str) -> str | None:
-        """Return the value of *key* as printed, or None if the map does not hold it."""
+        """Return the value of *key* as printed, or None if the key is absent."""
         entry = self._index.get(key)
         return None if entry is None else entry.value
 
     def int(self, key: str) -> int | None:
-        """Return the whole number at *key*, or None if the map does not hold it.
+        """Return the integer at *key*, or None if the key is absent.
 
         Raises:
-            ParseError: the value is not a whole number.
+            ParseError: the value is not an integer.
         """
         entry = self._index.get(key)
         if entry is None:
@@ -82,13 +82,13 @@ class KnetLink:
     """Statistics of one link to one node, from ``corosync-cmapctl -m stats``.
 
     Attributes:
-        nodeid: the other node; or the node itself, whose loopback is counted as link 0 with no latency.
+        nodeid: the peer, or the local node, whose loopback appears as link 0 with no latency.
         link: link number.
-        enabled: is the link in use?
-        connected: does knet hear the other side?
-        down_count: how often it went down since corosync started; 1 right after the start, so only changes count.
-        latency_ave: average time there and back, in microseconds.
-        latency_max: longest time there and back, in microseconds.
+        enabled: whether the link is in use.
+        connected: whether knet receives packets from the peer.
+        down_count: how often the link went down since corosync started. It starts at 1, so only changes matter.
+        latency_ave: average round-trip time, in microseconds.
+        latency_max: maximum round-trip time, in microseconds.
         mtu: bytes of payload per packet.
     """
 
@@ -106,7 +106,7 @@ def read(text: str) -> CmapDump:
     """Read the output of ``corosync-cmapctl``.
 
     Raises:
-        ParseError: there is no entry, a key stands twice, a number is none, or a line is not an entry.
+        ParseError: there is no entry, a key occurs twice, a number is invalid, or a line is not an entry.
     """
     source = Source(NAME, text)
     source.refuse_nothing()
@@ -125,7 +125,7 @@ def read(text: str) -> CmapDump:
 
 
 def knet_links(dump: CmapDump) -> tuple[KnetLink, ...]:
-    """Return the link statistics in *dump*, by node and link; none if it is not that of ``-m stats``.
+    """Return the link statistics in *dump*, sorted by node and link; empty unless *dump* is from ``-m stats``.
 
     Raises:
         ParseError: a statistic of a link is missing or not a number.
@@ -135,7 +135,7 @@ def knet_links(dump: CmapDump) -> tuple[KnetLink, ...]:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does. Values are always text: their type stands beside them."""
+    """Return the result of :func:`read` as a dictionary, in jc's format. Values are strings, each with its type."""
     return {"entries": [{"key": entry.key, "type": entry.type, "value": entry.value} for entry in read(data).entries]}
 
 

@@ -1,9 +1,9 @@
 """``corosync.conf``: parsed into a tree that keeps comments, blank lines and line numbers, and written back.
 
-``serialise(read(text)) == text`` for every text that is understood. The text is read by corosync's own rules. Proxmox
-VE's parser is another one, which strips ``#`` anywhere and wants certain blanks: :func:`objections` names the lines
-on which the two differ. A change is made on the tree (``Section.with_setting``, ``CorosyncConf.with_section``) and
-keeps everything else.
+``serialise(read(text)) == text`` for every text that can be parsed. Parsing follows corosync's rules. Proxmox VE has a
+different parser, which strips ``#`` comments anywhere and requires certain spaces; :func:`objections` lists the lines
+on which the two parsers differ. Changes are made on the tree (``Section.with_setting``, ``CorosyncConf.with_section``)
+and preserve everything else.
 
 Schema::
 
@@ -55,10 +55,10 @@ class ConfNode:
     """One ``node`` of the node list.
 
     Attributes:
-        name: its name; Proxmox VE always writes one.
-        nodeid: its id.
-        votes: ``quorum_votes``, which corosync takes as 1 if it is not written.
-        addresses: link number and address, by link number.
+        name: the node's name; Proxmox VE always writes one.
+        nodeid: the node's ID.
+        votes: ``quorum_votes``, which defaults to 1.
+        addresses: pairs of link number and address, sorted by link number.
     """
 
     name: str | None
@@ -73,7 +73,7 @@ class ConfQdevice:
 
     Attributes:
         model: ``net``.
-        votes: the votes it may cast; not written for the LMS algorithm.
+        votes: the votes that the QDevice may cast; not set for the LMS algorithm.
         host: the QNetd server.
         algorithm: ``ffsplit`` or ``lms``.
     """
@@ -90,7 +90,7 @@ class ConfInterface:
 
     Attributes:
         number: link number.
-        settings: all its settings.
+        settings: all settings of the section.
     """
 
     number: int
@@ -99,11 +99,11 @@ class ConfInterface:
 
 @dataclass(frozen=True, slots=True)
 class CorosyncConf:
-    """A corosync.conf. What :func:`read` returned has all required settings; a changed one is checked when asked.
+    """A corosync.conf. :func:`read` checks all required settings; a modified copy checks each when it is accessed.
 
     Attributes:
         items: sections, comments and blank lines, in order.
-        ends_with_newline: does the last line have an end?
+        ends_with_newline: whether the last line is terminated.
     """
 
     items: tuple[Item, ...]
@@ -113,7 +113,7 @@ class CorosyncConf:
         """Return the top level section *name*.
 
         Raises:
-            ParseError: there is none.
+            ParseError: the section is missing.
         """
         found = self.find(name)
         if found is None:
@@ -125,7 +125,7 @@ class CorosyncConf:
         return next((item for item in self.items if isinstance(item, Section) and item.name == name), None)
 
     def with_section(self, section: Section) -> CorosyncConf:
-        """Return this configuration with *section* in the place of the one of that name, or at the end."""
+        """Return a copy in which *section* replaces the section of the same name, or is appended if there is none."""
         if self.find(section.name) is None:
             return replace(self, items=(*self.items, section))
         items = tuple(
@@ -149,7 +149,7 @@ class CorosyncConf:
 
     @property
     def transport(self) -> str | None:
-        """``totem.transport``; None if it is not written, which corosync 3 takes as knet."""
+        """``totem.transport``; None if it is not set, which corosync 3 treats as knet."""
         return self.section("totem").get("transport")
 
     @property
@@ -176,12 +176,14 @@ class CorosyncConf:
         model = device.get("model")
         if not model:
             raise _missing(device, "model")
-        own = (*device.sections(model), Section(model, ()))[0]
-        return ConfQdevice(model, _optional_integer(device, "votes"), own.get("host"), own.get("algorithm"))
+        model_section = (*device.sections(model), Section(model, ()))[0]
+        return ConfQdevice(
+            model, _optional_integer(device, "votes"), model_section.get("host"), model_section.get("algorithm")
+        )
 
     @property
     def two_node(self) -> bool:
-        """``quorum.two_node``: of two nodes, one alone is quorate. False if it is not written."""
+        """``quorum.two_node``: whether one of two nodes is quorate on its own. False if it is not set."""
         quorum = self.find("quorum")
         setting = quorum.setting("two_node") if quorum else None
         if setting is None:
@@ -192,7 +194,7 @@ class CorosyncConf:
 
     @property
     def expected_votes(self) -> int | None:
-        """``quorum.expected_votes``; None if it is not written, which lets corosync count the node list."""
+        """``quorum.expected_votes``; None if it is not set, in which case corosync counts the node list."""
         quorum = self.find("quorum")
         return _optional_integer(quorum, "expected_votes") if quorum else None
 
@@ -213,9 +215,8 @@ def read(text: str) -> CorosyncConf:
     """Read a corosync.conf.
 
     Raises:
-        ParseError: a line is not understood, a brace is missing, a top level section stands twice, a required setting
-            is
-            missing or malformed, or two nodes have the same ID or name.
+        ParseError: a line is not understood, a brace is missing, a top level section occurs twice, a required setting
+            is missing or malformed, or two nodes have the same ID or name.
     """
     source = Source(NAME, text)
     source.refuse_nothing()
@@ -238,7 +239,7 @@ def read(text: str) -> CorosyncConf:
 
 
 def serialise(conf: CorosyncConf) -> str:
-    """Return the text of *conf*: what was read, byte for byte; what was changed, in Proxmox VE's form."""
+    """Return the text of *conf*: unchanged parts byte for byte, and changed parts in Proxmox VE's format."""
     return "\n".join(_corosync_tree.write_items(conf.items)) + ("\n" if conf.ends_with_newline else "")
 
 
@@ -249,12 +250,12 @@ def canonical(conf: CorosyncConf) -> str:
 
 
 def objections(conf: CorosyncConf) -> tuple[tuple[int, str], ...]:
-    """Return line numbers and reasons why corosync or Proxmox VE would not read *conf* as it is meant."""
+    """Return the lines of *conf* that corosync or Proxmox VE would misread, as line number and reason."""
     return tuple(sorted(_corosync_tree.objections(conf.items)))
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     conf = read(data)
     shown = {name: shape(getattr(conf, name), raw) for name in _PROPERTIES}
     return {**shown, "items": shape(tuple(_corosync_tree.tree(item) for item in conf.items), raw)}

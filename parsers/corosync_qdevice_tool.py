@@ -1,6 +1,6 @@
-"""``corosync-qdevice-tool -s [-v]``: is this node's QDevice connected to its QNetd server?
+"""``corosync-qdevice-tool -s [-v]``: whether this node's QDevice is connected to its QNetd server.
 
-Exit status 0, whatever the state; 3 with a message on standard error if the QDevice daemon does not run.
+The exit status is 0 in any state, or 3 with a message on standard error if the QDevice daemon is not running.
 
 Schema::
 
@@ -33,17 +33,17 @@ class QdeviceStatus:
 
     Attributes:
         model: ``Net``.
-        nodeid: this node.
-        config_version: of the corosync.conf it knows; None if none is written.
-        cluster_name: how the QNetd server knows the cluster.
+        nodeid: the ID of the local node.
+        config_version: the version of the corosync.conf in use; None if it has none.
+        cluster_name: the name by which the QNetd server knows the cluster.
         host: the QNetd server and its port.
         algorithm: ``Fifty-Fifty split`` or ``LMS``.
-        tie_breaker: who wins a tie.
-        state: ``Connected``, ``Connecting``, ``Connect failed`` … Only ``Connected`` counts.
+        tie_breaker: the rule that decides a tie.
+        state: ``Connected``, ``Connecting``, ``Connect failed`` … Only ``Connected`` is healthy.
         last_poll: when corosync last asked for the vote, and whether it was cast (``-v``).
-        configured_nodes: node ids of the node list.
-        members: node ids of this partition.
-        extra: lines not known here.
+        configured_nodes: the node IDs in the node list.
+        members: the node IDs in this partition.
+        extra: lines that this parser does not know.
     """
 
     model: str
@@ -88,25 +88,25 @@ def read(text: str) -> QdeviceStatus:
     for name in (_OWN, _NET):
         if name not in blocks:
             raise source.error(f"section {name!r} is missing")
-    own, net = blocks[_OWN], blocks[_NET]
-    nodeid = source.integer(own.required("Node ID"), "Node ID")
+    general, net = blocks[_OWN], blocks[_NET]
+    nodeid = source.integer(general.required("Node ID"), "Node ID")
     return QdeviceStatus(
-        model=own.required("Model"),
+        model=general.required("Model"),
         nodeid=nodeid,
-        config_version=own.integer("Configuration version"),
+        config_version=general.integer("Configuration version"),
         cluster_name=net.required("Cluster name"),
         host=net.required("QNetd host"),
         algorithm=net.required("Algorithm"),
         tie_breaker=net.take("Tie-breaker"),
         state=net.required("State"),
-        last_poll=own.take("Last poll call"),
-        configured_nodes=own.nodes("Configured node list"),
-        members=own.nodes("Membership node list"),
+        last_poll=general.take("Last poll call"),
+        configured_nodes=general.nodes("Configured node list"),
+        members=general.nodes("Membership node list"),
         extra=tuple(pair for block in blocks.values() for pair in block.rest()),
     )
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result

@@ -1,4 +1,4 @@
-"""``corosync-qnetd-tool -l [-v]`` and ``-s``, on the QNetd server: the clusters it serves, and who is connected.
+"""``corosync-qnetd-tool -l [-v]`` and ``-s``, on the QNetd server: the clusters it serves and their connected nodes.
 
 A server without clusters prints nothing at all for ``-l``, with exit status 0. One server may serve many clusters.
 
@@ -32,13 +32,13 @@ class QnetdClient:
     """One connected node.
 
     Attributes:
-        nodeid: the node.
-        address: where it connects from.
-        config_version: of the corosync.conf it knows.
-        configured_nodes: node ids of its node list.
-        members: node ids of its partition.
-        vote: the vote last sent to it, and in parentheses its answer: ``ACK (ACK)``.
-        extra: lines not known here.
+        nodeid: the node's ID.
+        address: the address that the node connects from.
+        config_version: the version of the node's corosync.conf.
+        configured_nodes: the node IDs in the node's node list.
+        members: the node IDs in the node's partition.
+        vote: the vote last sent to the node, with its answer in parentheses: ``ACK (ACK)``.
+        extra: lines that this parser does not know.
     """
 
     nodeid: int
@@ -55,11 +55,11 @@ class QnetdCluster:
     """One cluster with at least one connected node.
 
     Attributes:
-        name: its name.
+        name: the cluster's name.
         algorithm: ``Fifty-Fifty split`` or ``LMS``.
-        tie_breaker: who wins a tie.
+        tie_breaker: the rule that decides a tie.
         clients: the connected nodes.
-        extra: lines not known here.
+        extra: lines that this parser does not know.
     """
 
     name: str
@@ -71,7 +71,7 @@ class QnetdCluster:
 
 @dataclass(frozen=True, slots=True)
 class QnetdStatus:
-    """The server itself, as ``-s`` prints it: address, TLS, and how many are connected."""
+    """The server's status, as ``-s`` prints it: address, TLS, and the numbers of connected clients and clusters."""
 
     address: str
     tls: str
@@ -81,7 +81,7 @@ class QnetdStatus:
 
 
 def read(text: str) -> tuple[QnetdCluster, ...]:
-    """Read ``corosync-qnetd-tool -l``; no text at all means no cluster, so check the exit status first.
+    """Read ``corosync-qnetd-tool -l``. Empty output means that there is no cluster, so check the exit status first.
 
     Raises:
         ParseError: a required line is missing, a cluster or node is listed twice, or a line is not understood.
@@ -134,7 +134,7 @@ def read_status(text: str) -> QnetdStatus:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]] | dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a list, or :func:`read_status` of ``-s`` as a dictionary, the way jc does."""
+    """Return :func:`read` as a list, or :func:`read_status` for ``-s`` as a dictionary, in jc's format."""
     record = read_status(data) if data.startswith("QNetd address:") else read(data)
     result: list[dict[str, Any]] | dict[str, Any] = shape(record, raw)
     return result

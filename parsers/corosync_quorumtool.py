@@ -1,11 +1,11 @@
-"""``corosync-quorumtool``: who is in this node's partition, how many votes it has, and whether it has quorum.
+"""``corosync-quorumtool``: the members of this node's partition, their votes, and whether the partition is quorate.
 
-Reads ``-s`` with any of ``-p`` (always a Qdevice column), ``-i`` (addresses for names), ``-H`` (hexadecimal node ids)
-and ``-o``, and ``pvecm status``, which is the same behind a block of its own. ``-l`` prints the members only:
-:func:`read_list`. Exit status of ``-s``: 0 quorate, 2 not quorate, both with full output; 1 with a message on
-standard error if corosync cannot be asked.
+Reads ``-s`` with any of ``-p`` (always a Qdevice column), ``-i`` (addresses for names), ``-H`` (hexadecimal node IDs)
+and ``-o``. Also reads ``pvecm status``, which prints the same after a block of its own. ``-l`` prints only the members;
+see :func:`read_list`. The exit status of ``-s`` is 0 if quorate and 2 if not, both with full output, or 1 with a
+message on standard error if corosync cannot be queried.
 
-Only current members are listed: a node that is away is simply absent.
+Only current members are listed: an offline node is absent.
 
 Schema::
 
@@ -33,7 +33,7 @@ NAME = "corosync_quorumtool"
 info = Info("`corosync-quorumtool -s` and `pvecm status`", magic_commands=("corosync-quorumtool", "pvecm status"))
 
 NOTE = "note"
-"""What an extra of a member is called that stands in brackets behind its name."""
+"""The key in a member's extras for the text in brackets after its name."""
 
 _YES_NO = {"Yes": True, "No": False}
 _PAIR = re.compile(r"([A-Za-z][^:]*):(?:\s+(.*))?")
@@ -56,11 +56,11 @@ class Member:
     """One node of this partition.
 
     Attributes:
-        nodeid: corosync's node id.
-        votes: its votes.
-        name: its name (with ``-i`` the address of its first link); empty where corosync could not find one.
-        local: is it the node that was asked?
-        qdevice: its QDevice flags, such as ``A,V,NMW`` or ``NR``; None without a Qdevice column.
+        nodeid: corosync's node ID.
+        votes: the node's votes.
+        name: the node's name (with ``-i``, the address of its first link); empty if corosync could not resolve it.
+        local: whether this is the node on which the command ran.
+        qdevice: the node's QDevice flags, such as ``A,V,NMW`` or ``NR``; None without a Qdevice column.
         extra: columns and notes of other versions.
     """
 
@@ -77,9 +77,9 @@ class QdeviceRow:
     """The QDevice's own line.
 
     Attributes:
-        votes: the votes it casts now; 0 if it casts none.
-        configured_votes: the votes it could cast, printed only while it casts none.
-        name: how corosync calls it.
+        votes: the votes that the QDevice currently casts; 0 if it casts none.
+        configured_votes: the votes that it could cast, printed only while it casts none.
+        name: corosync's name for the QDevice.
     """
 
     votes: int
@@ -103,18 +103,18 @@ class QuorumStatus:
         date: the node's clock as printed, in its time zone and locale; different at every call.
         provider: ``corosync_votequorum``.
         node_count: how many nodes are in this partition (not how many are configured).
-        nodeid: the node that was asked.
-        ring_id: lowest member's id and a sequence number; equal on all nodes of one partition.
-        quorate: does this partition have quorum?
-        expected_votes: votes counted as the whole.
+        nodeid: the ID of the local node.
+        ring_id: the lowest member's ID and a sequence number; equal on all nodes of one partition.
+        quorate: whether this partition has quorum.
+        expected_votes: the total of votes from which the quorum is calculated.
         highest_expected: the highest expected votes seen.
         total_votes: votes present in this partition.
         quorum: votes needed.
-        blocked: is "Activity blocked" printed?
+        blocked: whether "Activity blocked" is printed.
         flags: such as ``Quorate``, ``2Node``, ``Qdevice``; in the order printed.
         members: the nodes of this partition.
         qdevice: the QDevice's line, if there is one.
-        extra: lines of sections and keys not known here, as ``Section/Key``.
+        extra: lines of unknown sections and keys, as ``Section/Key``.
     """
 
     date: str
@@ -138,7 +138,7 @@ def read(text: str) -> QuorumStatus:
     """Read ``corosync-quorumtool -s`` or ``pvecm status``.
 
     Raises:
-        ParseError: a section or line is missing, twice, or not understood; or fewer members are listed than counted.
+        ParseError: a section or line is missing, repeated or not understood, or fewer members are listed than counted.
     """
     source = Source(NAME, text)
     sections = _sections(source)
@@ -189,7 +189,7 @@ def read_list(text: str) -> MemberList:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read`, or :func:`read_list` of a lone membership table, as a dictionary, the way jc does."""
+    """Return :func:`read`, or :func:`read_list` for a lone membership table, as a dictionary in jc's format."""
     result: dict[str, Any] = shape(read(data) if _QUORUM in data or _VOTES in data else read_list(data), raw)
     return result
 
@@ -251,7 +251,7 @@ class _Pairs:
         return self._source.integer(value, key, number)
 
     def rest(self) -> tuple[tuple[str, str], ...]:
-        """Return what nobody took."""
+        """Return the pairs that have not been consumed."""
         return tuple((f"{section}/{key}", value) for (section, key), (_, value) in self._values.items())
 
 

@@ -1,4 +1,4 @@
-"""The one error of the parsers."""
+"""The exception that all parsers raise."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ EXCERPT_CHARACTERS = 200
 
 
 class ParseError(Exception):
-    """Text that is not what the command or file is known to look like.
+    """The text does not have the known format of the command or file.
 
     Args:
         parser: name of the parser module, such as ``corosync_quorumtool``.
         reason: what is missing or wrong, without a trailing full stop.
-        excerpt: the offending line, or the beginning of the text; cut to 200 characters.
-        line: number of the offending line, counted from 1; 0 if the whole text is meant.
+        excerpt: the offending line, or the beginning of the text; truncated to 200 characters.
+        line: number of the offending line, counted from 1; 0 if the error concerns the whole text.
     """
 
     def __init__(self, parser: str, reason: str, excerpt: str = "", line: int = 0) -> None:

@@ -1,10 +1,10 @@
 """``/etc/pve/nodes/NODE/{qemu-server,lxc}/VMID.conf``: a guest's configuration, its snapshots and its pending changes.
 
-Reads ``qm config`` and ``pct config`` as well, where the description is an option. Sections: ``[PENDING]`` of virtual
-machines and ``[pve:pending]`` of containers, ``[special:…]`` and other names with a colon, and snapshots. A file
-without any option is legal. Keys that stand twice (``lxc.…``) are all kept; these may be without a value, and have
-``=`` for the colon. Of a section that stands twice the last one counts. What Proxmox VE passes over with a warning is
-passed over here too, and kept as ``odd``.
+Also reads ``qm config`` and ``pct config``, which print the description as an option. The sections are ``[PENDING]``
+for VMs, ``[pve:pending]`` for containers, ``[special:…]`` and other names with a colon, and snapshots. A file without
+options is valid. Repeated keys (``lxc.…``) are all kept; these keys may lack a value, and may use ``=`` instead of the
+colon. If a section occurs twice, the last one wins. Lines that Proxmox VE skips with a warning are skipped here too,
+and are listed in ``odd``.
 
 Schema::
 
@@ -35,10 +35,10 @@ _KEY = re.compile(r"[a-z][a-z0-9_.-]*")
 _LXC = re.compile(r"(lxc\.[a-z0-9_.-]+)(?::|\s*=)(.*)")
 """An option of LXC itself, ``lxc.KEY: VALUE`` or ``lxc.KEY = VALUE``; the value may be empty."""
 _MAY_BE_EMPTY = frozenset({"boot", "description", "running-nets-host-mtu"})
-"""A machine that has nothing to boot from has ``boot`` with a blank. A snapshot with memory lists VirtIO networks."""
+"""A VM without a boot device has a blank ``boot``. A snapshot with RAM lists its VirtIO NICs, and may have none."""
 _PENDING = frozenset({"PENDING", "pve:pending"})
 _REFUSAL = re.compile(r"[45][0-9]{2} ")
-"""How a command's answer begins that it gives in the place of a configuration."""
+"""The start of an API error that a command prints instead of a configuration."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,13 +46,13 @@ class GuestSnapshot:
     """One snapshot of a guest.
 
     Attributes:
-        name: its name.
-        parent: the snapshot it was taken on, if any.
-        snaptime: when it was taken, in seconds since the epoch.
-        description: what the operator wrote.
-        vmstate: does it hold the guest's memory?
-        snapstate: what is being done to it, ``prepare`` or ``delete``; None of one that is whole.
-        options: the guest's options at that time and the snapshot's own, as they stand in the file.
+        name: the snapshot's name.
+        parent: the parent snapshot, if any.
+        snaptime: the creation time, in seconds since the epoch.
+        description: the operator's description.
+        vmstate: whether the snapshot includes the guest's RAM.
+        snapstate: the operation in progress, ``prepare`` or ``delete``; None for a complete snapshot.
+        options: the guest's options at that time and the snapshot's own options, verbatim.
     """
 
     name: str
@@ -78,10 +78,10 @@ class SpecialSection:
 
 @dataclass(frozen=True, slots=True)
 class OddLine:
-    """A line that Proxmox VE passes over, and drops when it next writes the file.
+    """A line that Proxmox VE skips, and drops when it next writes the file.
 
     Attributes:
-        line: its number, from 1.
+        line: the line number, from 1.
         text: the line.
     """
 
@@ -94,12 +94,12 @@ class GuestConf:
     """A guest's configuration file.
 
     Attributes:
-        description: what the operator wrote, decoded, one line per comment line.
-        options: the options in force, in the order of the file; ``parent`` is the snapshot the guest stands on.
-        snapshots: its snapshots, in the order of the file.
-        pending: changes that wait for a restart; ``delete`` lists options that will go.
+        description: the operator's description, decoded, with one line per comment line.
+        options: the current options, in file order; ``parent`` is the parent snapshot of the current state.
+        snapshots: the guest's snapshots, in file order.
+        pending: changes that wait for a restart; ``delete`` lists the options that will be removed.
         special: all other sections.
-        odd: lines that are no option, or a section's second heading.
+        odd: lines that are not valid options, and repeated section headers.
     """
 
     description: str
@@ -110,7 +110,7 @@ class GuestConf:
     odd: tuple[OddLine, ...] = ()
 
     def get(self, key: str) -> str | None:
-        """Return the value of option *key* now in force, or None if it is not set."""
+        """Return the current value of option *key*, or None if it is not set."""
         return _last(self.options, key)
 
 
@@ -118,14 +118,14 @@ def read(text: str) -> GuestConf:
     """Read a guest's configuration file, or the output of ``qm config`` or ``pct config``.
 
     Raises:
-        ParseError: an error message instead of a file, or lines of which none is an option, a section or a comment.
+        ParseError: the text is an error message, or none of its lines is an option, a section or a comment.
     """
     source = Source(NAME, text)
     source.refuse_complaint()
     main = current = _Section("")
     sections: dict[str, _Section] = {}
     odd: list[int] = []
-    # A snapshot repeats most of the guest's lines: each is read once.
+    # A snapshot repeats most of the guest's lines, so cache the result for each line.
     understood: dict[str, tuple[str, str]] = {}
     is_key = _KEY.fullmatch
     for number, line in enumerate(source.lines, 1):
@@ -150,11 +150,11 @@ def read(text: str) -> GuestConf:
             if not colon or is_key(key) is None or (not value and key not in _MAY_BE_EMPTY):
                 if line.isspace():
                     continue
-                of_lxc = _LXC.fullmatch(line)
-                if of_lxc is None:
+                lxc_option = _LXC.fullmatch(line)
+                if lxc_option is None:
                     odd.append(number)
                     continue
-                key, value = of_lxc[1], of_lxc[2].strip()
+                key, value = lxc_option[1], lxc_option[2].strip()
             if key == "description":
                 current.comments.extend(value.split("%0A"))
             else:
@@ -171,13 +171,15 @@ def read(text: str) -> GuestConf:
         options=tuple(main.options),
         snapshots=tuple(_snapshot(section) for section in rest if section.is_snapshot),
         pending=tuple(pending[-1].options) if pending else (),
-        special=tuple(SpecialSection(one.name, tuple(one.options)) for one in rest if not one.is_snapshot),
+        special=tuple(
+            SpecialSection(section.name, tuple(section.options)) for section in rest if not section.is_snapshot
+        ),
         odd=tuple(OddLine(number, source.lines[number - 1]) for number in odd),
     )
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result
 
@@ -220,5 +222,5 @@ def _snapshot(section: _Section) -> GuestSnapshot:
 
 
 def _seconds(text: str) -> int | None:
-    """Return a snapshot's time; None where it is no whole number."""
+    """Return a snapshot's timestamp, or None if *text* is not an integer."""
     return int(text) if text.isascii() and text.isdigit() and len(text) < 15 else None

@@ -1,8 +1,8 @@
 """``qm listsnapshot VMID`` and ``pct listsnapshot VMID``: a guest's snapshots as a tree. Exit status 0.
 
-Times are the node's local time, and only the first line of a description is shown; locks and unfinished snapshots are
-not: all of that stands in the guest's configuration file. A guest without snapshots prints the line of ``current``
-only.
+Times are in the node's local time. Only the first line of a description is shown, and locks and unfinished snapshots
+are not marked; the guest's configuration file has all of these. For a guest without snapshots, only the line of
+``current`` is printed.
 
 Schema::
 
@@ -38,10 +38,10 @@ class ListedSnapshot:
     """One snapshot.
 
     Attributes:
-        name: its name.
-        depth: how many snapshots it stands on.
-        parent: the one it was taken on, if any.
-        time: when it was taken, as printed.
+        name: the snapshot's name.
+        depth: the number of its ancestors.
+        parent: the parent snapshot, if any.
+        time: the creation time, as printed.
         description: first line of the description; ``no-description`` if there is none.
     """
 
@@ -58,7 +58,7 @@ class SnapshotTree:
 
     Attributes:
         snapshots: the snapshots, parents before children.
-        current_parent: the snapshot the guest stands on now, if any.
+        current_parent: the parent snapshot of the guest's current state, if any.
     """
 
     snapshots: tuple[ListedSnapshot, ...]
@@ -102,6 +102,6 @@ def read(text: str) -> SnapshotTree:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result

@@ -1,6 +1,6 @@
-"""``qm status VMID [--verbose 1]`` and ``pct status VMID [--verbose 1]``: does a guest of this node run? Exit status 0.
+"""``qm status VMID [--verbose 1]`` and ``pct status VMID [--verbose 1]``: the state of a local guest. Exit status 0.
 
-A guest of another node, or none, is an error on standard error. ``--verbose 1`` adds values, some of them nested.
+For a missing guest or one on another node, an error goes to standard error. ``--verbose 1`` adds values, some nested.
 
 Schema::
 
@@ -29,7 +29,7 @@ class GuestStatus:
 
     Attributes:
         status: ``running``, ``stopped``, ``paused``, ``prelaunch`` …
-        values: what ``--verbose 1`` adds; nested values as ``blockstat/scsi0/rd_bytes``.
+        values: the values that ``--verbose 1`` adds; nested keys are joined as in ``blockstat/scsi0/rd_bytes``.
     """
 
     status: str
@@ -40,7 +40,7 @@ def read(text: str) -> GuestStatus:
     """Read ``qm status`` or ``pct status``.
 
     Raises:
-        ParseError: there is no status, a value stands twice, or a line is not understood.
+        ParseError: there is no status, a value occurs twice, or a line is not understood.
     """
     source = Source(NAME, text)
     source.refuse_nothing()
@@ -63,6 +63,6 @@ def read(text: str) -> GuestStatus:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result

@@ -1,4 +1,4 @@
-"""``/etc/pve/ha/groups.cfg``: HA groups, up to Proxmox VE 8. Since 9 they are rules, and the file is gone.
+"""``/etc/pve/ha/groups.cfg``: HA groups, up to Proxmox VE 8. Version 9 replaces them with rules and removes the file.
 
 Schema::
 
@@ -25,12 +25,12 @@ class HaGroup:
     """One HA group.
 
     Attributes:
-        name: its name.
-        nodes: its nodes and their priorities, higher is preferred; None is written nowhere and counts as 0.
-        restricted: may its guests run on these nodes only?
-        nofailback: do its guests stay where they are when a better node comes back?
-        comment: what the operator wrote, as it stands.
-        extra: options not known here.
+        name: the group's name.
+        nodes: the nodes with their priorities; higher is preferred. None means unset, and counts as 0.
+        restricted: whether the group's resources may run only on these nodes.
+        nofailback: whether the resources stay where they are when a node with a higher priority returns.
+        comment: the operator's comment, not decoded.
+        extra: options that this parser does not know.
     """
 
     name: str
@@ -45,14 +45,14 @@ def read(text: str) -> tuple[HaGroup, ...]:
     """Read groups.cfg or ``ha-manager groupconfig``; an empty file has no group.
 
     Raises:
-        ParseError: a line is not understood, a group has no nodes, or a group or option stands twice.
+        ParseError: a line is not understood, a group has no nodes, or a group or option occurs twice.
     """
     sections = Sections(NAME, text)
     return tuple(_group(sections, section) for section in sections.all)
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return :func:`read` as a list of dictionaries, the way jc does."""
+    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
     result: list[dict[str, Any]] = shape(read(data), raw)
     return result
 

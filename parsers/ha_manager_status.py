@@ -1,9 +1,8 @@
-"""``ha-manager status [--verbose 1]``: HA in one line each. Exit status 0, with and without quorum.
+"""``ha-manager status [--verbose 1]``: the HA status, one line per item. Exit status 0, with and without quorum.
 
-A cluster that never had a guest under HA prints ``quorum OK`` (and ``fencing standby``, since pve-ha-manager 5.1.3)
-only. Times are the node's local time. With ``--verbose 1`` the status files follow as JSON, with times in seconds
-since the
-epoch: decide from those, show the lines.
+A cluster that never had an HA resource prints only ``quorum OK`` (and ``fencing standby``, since pve-ha-manager 5.1.3).
+Times are in the node's local time. With ``--verbose 1``, the status files follow as JSON, with times in seconds since
+the epoch. Base decisions on the JSON, and use the lines for display.
 
 Schema::
 
@@ -48,7 +47,7 @@ _OTHER = re.compile(r"[a-z][a-z-]* \S.*")
 
 @dataclass(frozen=True, slots=True)
 class HaQuorum:
-    """Does the node that was asked have quorum? ``node`` is its name if it has not."""
+    """Whether the local node has quorum. ``node`` is its name, which is printed only without quorum."""
 
     ok: bool
     node: str | None
@@ -56,7 +55,7 @@ class HaQuorum:
 
 @dataclass(frozen=True, slots=True)
 class HaMaster:
-    """The HA manager: its node, ``active``, ``idle`` or a doubt in words, its last round, and what else is said."""
+    """The CRM master: its node, its state (``active``, ``idle`` or a warning text), its last round, and any remark."""
 
     node: str
     state: str
@@ -66,7 +65,7 @@ class HaMaster:
 
 @dataclass(frozen=True, slots=True)
 class HaFencing:
-    """Is HA ``armed``, ``standby``, ``disarming`` or ``disarmed``? The mode while disarmed; the CRM's watchdog."""
+    """The state (``armed``, ``standby``, ``disarming``, ``disarmed``), the mode if disarmed, and the CRM's watchdog."""
 
     state: str
     mode: str | None
@@ -75,7 +74,7 @@ class HaFencing:
 
 @dataclass(frozen=True, slots=True)
 class HaLrm:
-    """The agent of one node: its state in words, what is guessed about its watchdog, its last round."""
+    """The LRM of one node: its state, the presumed state of its watchdog, and the time of its last round."""
 
     node: str
     state: str
@@ -85,7 +84,7 @@ class HaLrm:
 
 @dataclass(frozen=True, slots=True)
 class HaService:
-    """One guest under HA; the node is ``---`` if the guest does not exist."""
+    """One HA resource. The node is ``---`` if the guest does not exist."""
 
     sid: str
     node: str
@@ -94,7 +93,7 @@ class HaService:
 
 @dataclass(frozen=True, slots=True)
 class FullState:
-    """The files behind the lines: the manager's, every agent's by node, and quorum."""
+    """The data from which the lines are derived: the CRM's status file, each node's LRM status file, and quorum."""
 
     manager: ManagerStatus
     lrms: tuple[tuple[str, LrmStatus], ...]
@@ -103,14 +102,14 @@ class FullState:
 
 @dataclass(frozen=True, slots=True)
 class HaStatus:
-    """What ``ha-manager status`` says.
+    """The output of ``ha-manager status``.
 
     Attributes:
-        quorum: quorum on the node that was asked.
+        quorum: the quorum state of the local node.
         master: None if HA was never used.
         fencing: None before pve-ha-manager 5.1.3.
-        lrms: the agents, by node.
-        services: the guests.
+        lrms: the LRMs, by node.
+        services: the HA resources.
         other: lines of other kinds.
         full: the status files; None without ``--verbose 1``.
     """
@@ -136,9 +135,9 @@ def read(text: str) -> HaStatus:
     lines = source.lines
     full: FullState | None = None
     if FULL in lines:
-        at = lines.index(FULL)
-        full = _full("\n".join(lines[at + 1 :]))
-        lines = lines[:at]
+        index = lines.index(FULL)
+        full = _full("\n".join(lines[index + 1 :]))
+        lines = lines[:index]
     found: dict[str, list[re.Match[str]]] = {kind: [] for kind in _KNOWN}
     other: list[str] = []
     patterns = {"quorum": _QUORUM, "master": _MASTER, "fencing": _FENCING, "lrm": _LRM, "service": _SERVICE}
@@ -169,7 +168,7 @@ def read(text: str) -> HaStatus:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result
 

@@ -1,7 +1,7 @@
-"""``/etc/pve/ha/resources.cfg`` and ``ha-manager config``: the guests under HA, and what is wanted of them.
+"""``/etc/pve/ha/resources.cfg`` and ``ha-manager config``: the HA resources and their requested states.
 
-Only what was set explicitly stands there. Where nothing does, the HA manager takes: state ``started``, failback yes,
-max_restart 1, max_relocate 1. No text at all means that no guest is under HA.
+The file contains only options that were set explicitly. The defaults are: state ``started``, failback yes,
+max_restart 1, max_relocate 1. Empty input means that there are no HA resources.
 
 Schema::
 
@@ -30,20 +30,20 @@ _VMID = re.compile(r"[1-9][0-9]{1,8}")
 
 @dataclass(frozen=True, slots=True)
 class HaResource:
-    """One guest under HA.
+    """One HA resource.
 
     Attributes:
         sid: ``vm:100`` or ``ct:101``.
         type: ``vm`` or ``ct``.
-        vmid: the guest's number.
-        state: what is wanted: ``started`` (also written ``enabled``), ``stopped``, ``disabled``, ``ignored``; None:
-            started.
-        group: its HA group, up to Proxmox VE 8.
-        max_restart: tries to start it on one node; None: 1.
-        max_relocate: tries to start it on another node; None: 1.
-        failback: does it move back to a better node? None: yes.
-        comment: what the operator wrote, as it stands.
-        extra: options not known here.
+        vmid: the guest's VMID.
+        state: the requested state: ``started`` (or its alias ``enabled``), ``stopped``, ``disabled`` or ``ignored``.
+            None means started.
+        group: the resource's HA group, up to Proxmox VE 8.
+        max_restart: the number of restart attempts on one node; None means 1.
+        max_relocate: the number of attempts to start the resource on another node; None means 1.
+        failback: whether the resource moves back to a node with a higher priority; None means yes.
+        comment: the operator's comment, not decoded.
+        extra: options that this parser does not know.
     """
 
     sid: str
@@ -62,14 +62,14 @@ def read(text: str) -> tuple[HaResource, ...]:
     """Read resources.cfg or ``ha-manager config``.
 
     Raises:
-        ParseError: a line is not understood, or a resource or option stands twice.
+        ParseError: a line is not understood, or a resource or option occurs twice.
     """
     sections = Sections(NAME, text)
     return tuple(_resource(sections, section) for section in sections.all)
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return :func:`read` as a list of dictionaries, the way jc does."""
+    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
     result: list[dict[str, Any]] = shape(read(data), raw)
     return result
 

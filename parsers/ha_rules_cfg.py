@@ -1,4 +1,4 @@
-"""``/etc/pve/ha/rules.cfg``: which guests may or should run where, and which together or apart. Since Proxmox VE 9.
+"""``/etc/pve/ha/rules.cfg``: the node affinity and resource affinity rules of HA. Since Proxmox VE 9.
 
 Schema::
 
@@ -26,16 +26,16 @@ class HaRule:
     """One HA rule.
 
     Attributes:
-        id: its name.
+        id: the rule's name.
         type: ``node-affinity`` or ``resource-affinity``.
-        resources: the guests it is about, such as ``vm:100``.
+        resources: the HA resources that the rule applies to, such as ``vm:100``.
         nodes: for node affinity the nodes and their priorities, higher is preferred; None counts as 0.
-        strict: for node affinity: may the guests run on these nodes only?
+        strict: for node affinity, whether the resources may run only on these nodes.
         affinity: for resource affinity ``positive`` (together) or ``negative`` (apart). For node affinity ``negative``
-            where the guests keep away from the nodes, since pve-ha-manager 5.2.5; None means ``positive``.
-        disabled: is it switched off?
-        comment: what the operator wrote, decoded.
-        extra: options not known here.
+            if the resources avoid the nodes, since pve-ha-manager 5.2.5; None means ``positive``.
+        disabled: whether the rule is disabled.
+        comment: the operator's comment, decoded.
+        extra: options that this parser does not know.
     """
 
     id: str
@@ -53,14 +53,14 @@ def read(text: str) -> tuple[HaRule, ...]:
     """Read rules.cfg; an empty file has no rule.
 
     Raises:
-        ParseError: a line is not understood, what its type needs is missing, or a rule or option stands twice.
+        ParseError: a line is not understood, a required option is missing, or a rule or option occurs twice.
     """
     sections = Sections(NAME, text)
     return tuple(_rule(sections, section) for section in sections.all)
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return :func:`read` as a list of dictionaries, the way jc does."""
+    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
     result: list[dict[str, Any]] = shape(read(data), raw)
     return result
 

@@ -1,4 +1,4 @@
-"""``pvesh get /cluster/ha/status/current --output-format json``: what ``ha-manager status`` prints, with epoch times.
+"""``pvesh get /cluster/ha/status/current --output-format json``: the data of ``ha-manager status``, with epoch times.
 
 Schema::
 
@@ -28,7 +28,7 @@ _SERVICE = frozenset({"id", "type", "sid", "node", "state", "crm_state", "reques
 
 @dataclass(frozen=True, slots=True)
 class CurrentMaster:
-    """The HA manager's node, its last round in seconds since the epoch, and its line of ``ha-manager status``."""
+    """The CRM master's node, its last round in seconds since the epoch, and its line of ``ha-manager status``."""
 
     node: str
     timestamp: int
@@ -37,7 +37,7 @@ class CurrentMaster:
 
 @dataclass(frozen=True, slots=True)
 class CurrentFencing:
-    """Is HA ``armed``, ``standby``, ``disarming`` or ``disarmed``? ``mode`` says how it is disarmed."""
+    """The fencing state: ``armed``, ``standby``, ``disarming`` or ``disarmed``. ``mode`` is the disarm mode."""
 
     node: str | None
     state: str
@@ -47,7 +47,7 @@ class CurrentFencing:
 
 @dataclass(frozen=True, slots=True)
 class CurrentLrm:
-    """The agent of one node, its last round in seconds since the epoch, and its line of ``ha-manager status``."""
+    """The LRM of one node, its last round in seconds since the epoch, and its line of ``ha-manager status``."""
 
     node: str
     timestamp: int | None
@@ -56,15 +56,15 @@ class CurrentLrm:
 
 @dataclass(frozen=True, slots=True)
 class CurrentService:
-    """One guest under HA.
+    """One HA resource.
 
     Attributes:
         sid: ``vm:100`` or ``ct:101``.
-        node: where it is.
-        state: the word that ``ha-manager status`` prints.
-        crm_state: the manager's own word; None if the manager has not taken it up.
-        request_state: what is wanted.
-        extra: keys not known here.
+        node: the node that has the resource.
+        state: the state that ``ha-manager status`` prints.
+        crm_state: the CRM's internal state; None if the CRM has not processed the resource yet.
+        request_state: the requested state.
+        extra: keys that this parser does not know.
     """
 
     sid: str
@@ -77,15 +77,15 @@ class CurrentService:
 
 @dataclass(frozen=True, slots=True)
 class CurrentStatus:
-    """HA as the node that was asked sees it.
+    """The HA status as the local node sees it.
 
     Attributes:
-        quorate: does that node have quorum?
-        node: that node.
+        quorate: whether the local node has quorum.
+        node: the name of the local node.
         master: None if HA was never used.
         fencing: None before pve-ha-manager 5.1.3.
-        lrms: the agents, by node.
-        services: the guests, by sid.
+        lrms: the LRMs, sorted by node.
+        services: the HA resources, sorted by sid.
         other: entries of other types, as JSON.
     """
 
@@ -102,7 +102,7 @@ def read(text: str) -> CurrentStatus:
     """Read the current HA status.
 
     Raises:
-        ParseError: not JSON, the quorum entry is missing, an entry twice, or a required key is missing.
+        ParseError: not JSON, the quorum entry is missing, an entry occurs twice, or a required key is missing.
     """
     document = Document(NAME, text)
     entries: dict[str, list[dict[str, Value]]] = {}
@@ -133,7 +133,7 @@ def read(text: str) -> CurrentStatus:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result
 

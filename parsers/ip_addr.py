@@ -1,4 +1,4 @@
-"""``ip -json -details addr show``: a machine's network interfaces, their kinds, their MTU and their addresses.
+"""``ip -json -details addr show``: a host's network interfaces, with their kind, MTU and addresses.
 
 Schema::
 
@@ -24,7 +24,7 @@ class Address:
 
     Attributes:
         address: IPv4 or IPv6, without its prefix.
-        prefix: how many bits of it name the network.
+        prefix: the length of the network prefix, in bits.
         scope: ``global``, ``link``, ``host`` and so on.
     """
 
@@ -39,10 +39,10 @@ class Interface:
 
     Attributes:
         name: such as ``vmbr0``.
-        kind: ``bridge``, ``bond``, ``vlan``, ``veth`` and so on; None for a plain card.
-        mtu: the largest packet it takes, in bytes.
-        state: ``UP``, ``DOWN``, or ``UNKNOWN`` where its driver does not say.
-        addresses: in their order.
+        kind: ``bridge``, ``bond``, ``vlan``, ``veth`` and so on; None for a physical interface.
+        mtu: the maximum packet size, in bytes.
+        state: ``UP``, ``DOWN``, or ``UNKNOWN`` if the driver does not report a state.
+        addresses: the interface's addresses, in the order printed.
     """
 
     name: str
@@ -56,7 +56,7 @@ def read(text: str) -> tuple[Interface, ...]:
     """Read ``ip -json -details addr show``.
 
     Raises:
-        ParseError: not JSON, or not a list of interfaces; there is always a loopback.
+        ParseError: not JSON, or not a list of interfaces. An empty list is invalid, as there is always a loopback.
     """
     document = Document(NAME, text)
     found = document.sequence(document.top, "the document")
@@ -66,30 +66,30 @@ def read(text: str) -> tuple[Interface, ...]:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return :func:`read` as a list of dictionaries, the way jc does."""
+    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
     result: list[dict[str, Any]] = shape(read(data), raw)
     return result
 
 
 def _interface(document: Document, value: Value) -> Interface:
-    one = document.mapping(value, "an interface")
-    name = document.text(one, "ifname", "an interface")
+    interface = document.mapping(value, "an interface")
+    name = document.text(interface, "ifname", "an interface")
     what = f"interface {name}"
-    link = document.mapping(one.get("linkinfo", {}), f"'linkinfo' of {what}")
-    addresses = document.sequence(document.required(one, "addr_info", what), f"'addr_info' of {what}")
+    link = document.mapping(interface.get("linkinfo", {}), f"'linkinfo' of {what}")
+    addresses = document.sequence(document.required(interface, "addr_info", what), f"'addr_info' of {what}")
     return Interface(
         name=name,
         kind=document.text(link, "info_kind", what) if "info_kind" in link else None,
-        mtu=document.integer(one, "mtu", what),
-        state=document.text(one, "operstate", what),
+        mtu=document.integer(interface, "mtu", what),
+        state=document.text(interface, "operstate", what),
         addresses=tuple(_address(document, address, what) for address in addresses),
     )
 
 
 def _address(document: Document, value: Value, what: str) -> Address:
-    one = document.mapping(value, f"an address of {what}")
+    address = document.mapping(value, f"an address of {what}")
     return Address(
-        document.text(one, "local", f"an address of {what}"),
-        document.integer(one, "prefixlen", f"an address of {what}"),
-        document.text(one, "scope", f"an address of {what}"),
+        document.text(address, "local", f"an address of {what}"),
+        document.integer(address, "prefixlen", f"an address of {what}"),
+        document.text(address, "scope", f"an address of {what}"),
     )

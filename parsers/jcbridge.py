@@ -1,9 +1,9 @@
-"""jc's parsers of common commands, with the checks that jc leaves out. The only module that knows jc, and lazily.
+"""jc's parsers of common commands, with the validation that jc omits. Only this module imports jc, and does so lazily.
 
-jc answers an error message or an empty text with an empty list or a record of nonsense. Here the exit status and the
-text are checked before, the result after, and whatever is not a full answer is a ParseError. Commands that print JSON
-themselves (``ip -j``, ``lsblk -J``, ``findmnt -J``) need no parser of text, and ``systemctl show`` is asked for what
-``systemctl`` lists: of its legend, jc makes a unit.
+Given an error message or empty input, jc returns an empty list or a meaningless record. This module checks the exit
+status and the text before parsing, checks the result afterwards, and raises ParseError for any incomplete answer.
+Commands with JSON output (``ip -j``, ``lsblk -J``, ``findmnt -J``) need no text parser. Use ``systemctl show`` instead
+of the unit list of ``systemctl``, because jc parses that list's legend as a unit.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from parsers.errors import ParseError
 
 @dataclass(frozen=True, slots=True)
 class _Expected:
-    """What a command's output must hold.
+    """The requirements for a command's output.
 
     Attributes:
-        text: what the text must match somewhere, in whole lines.
-        keys: what every record must have, with a value.
-        refuse: what must not stand in the text, and why.
+        text: a multi-line pattern that must match somewhere in the text.
+        keys: the keys that must have a value in every record.
+        refuse: a pattern that must not occur in the text, and the reason to report if it does.
     """
 
     text: re.Pattern[str]
@@ -51,7 +51,7 @@ EXPECTED: Mapping[str, _Expected] = {
         refuse=(_ROUNDED, "the output has rounded numbers, which jc would treat as exact; use zpool status -p"),
     ),
 }
-"""The parsers of jc that may be used, and what their input and output must hold."""
+"""The jc parsers that may be used, with the requirements for their input and output."""
 
 
 def read(parser: str, text: str, exit_status: int = 0) -> list[dict[str, Any]]:
@@ -59,15 +59,15 @@ def read(parser: str, text: str, exit_status: int = 0) -> list[dict[str, Any]]:
 
     Args:
         parser: one of :data:`EXPECTED`.
-        text: what the command printed to standard output.
-        exit_status: how the command ended.
+        text: the command's standard output.
+        exit_status: the command's exit status.
 
     Returns:
-        At least one record, every one with the keys it must have.
+        At least one record, each with all required keys.
 
     Raises:
-        KeyError: *parser* is not among those that are checked here.
-        ParseError: the command failed, printed something else, or jc makes nothing of it.
+        KeyError: *parser* is not in :data:`EXPECTED`.
+        ParseError: the command failed, its output has a different format, or jc could not parse it.
     """
     expected = EXPECTED[parser]
     beginning = next((line for line in text.splitlines() if line.strip()), "")
@@ -93,7 +93,7 @@ def _jc(parser: str, text: str, beginning: str) -> list[dict[str, Any]]:
     try:
         found = jc.parse(parser, text, quiet=True)
     except Exception as error:
-        # jc raises whatever its parsers stumble over: KeyError, IndexError, ValueError, its own errors.
+        # jc does not wrap the exceptions of its parsers: KeyError, IndexError, ValueError and its own errors.
         raise ParseError(
             parser, f"jc could not parse the output: {type(error).__name__}: {error}", beginning
         ) from error

@@ -1,6 +1,6 @@
-"""``journalctl -o json``: one JSON object a line, every value text or an array of bytes. Exit status 0, also for none.
+"""``journalctl -o json``: one JSON object per line. Exit status 0, even if there are no entries.
 
-A message that is not UTF-8 is an array of numbers, one with several values an array of texts, a too long one null.
+A value is a string, an array of bytes if it is not UTF-8, an array of strings if repeated, or null if it is too long.
 
 Schema::
 
@@ -31,12 +31,12 @@ class JournalEntry:
     """One message.
 
     Attributes:
-        realtime: when, by the node's clock, in microseconds since the epoch.
-        host: the machine's name.
-        unit: the systemd unit, such as ``corosync.service``; empty where there is none.
-        identifier: the program, as it calls itself.
-        pid: its process number; empty where there is none.
-        priority: 0 (emergency) to 7 (debug); None where the message states none.
+        realtime: the time by the node's clock, in microseconds since the epoch.
+        host: the host name.
+        unit: the systemd unit, such as ``corosync.service``; empty if there is none.
+        identifier: the program's syslog identifier.
+        pid: the program's process ID; empty if there is none.
+        priority: 0 (emergency) to 7 (debug); None if the message has no priority.
         message: the text, which may have several lines.
     """
 
@@ -50,7 +50,7 @@ class JournalEntry:
 
 
 def read(text: str) -> tuple[JournalEntry, ...]:
-    """Read the output of ``journalctl -o json``; no output is no entries.
+    """Read the output of ``journalctl -o json``. Empty output means that there are no entries.
 
     Raises:
         ParseError: a line is not an entry.
@@ -59,9 +59,9 @@ def read(text: str) -> tuple[JournalEntry, ...]:
 
 
 def read_lines(lines: Iterable[str]) -> Iterator[JournalEntry]:
-    """Read one entry after another, as :func:`read` does; the lines may have their ends or not."""
-    for number, ended in enumerate(lines, 1):
-        line = ended.rstrip("\r\n")
+    """Like :func:`read`, but yield the entries one at a time. The lines may include their terminators."""
+    for number, raw_line in enumerate(lines, 1):
+        line = raw_line.rstrip("\r\n")
         if line == NOTHING:
             continue
         if not line.startswith("{"):
@@ -87,7 +87,7 @@ def _read(document: Document) -> JournalEntry:
 
 
 def _text(document: Document, value: Any) -> str:
-    """Return a field's value: text, bytes as numbers, several texts, or null for what was too long."""
+    """Convert a field to text. The value is a string, a byte array, a list of strings, or null if it was too long."""
     if value is None:
         return TOO_LONG
     if isinstance(value, str):
@@ -101,6 +101,6 @@ def _text(document: Document, value: Any) -> str:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return :func:`read` as a list of dictionaries, the way jc does."""
+    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
     result: list[dict[str, Any]] = shape(read(data), raw)
     return result

@@ -1,6 +1,7 @@
-"""``/etc/pve/nodes/NODE/lrm_status``: what the HA agent (LRM) of one node does. Readable without quorum, stale then.
+"""``/etc/pve/nodes/NODE/lrm_status``: the status of one node's LRM. Readable without quorum, but stale in that case.
 
-The agent writes it every round while it has quorum; a timestamp older than 30 s means: stopped, dead or without quorum.
+The LRM writes the file in every round while it has quorum. A timestamp older than 30 s means that the LRM is stopped,
+or that its node is down or has no quorum.
 
 Schema::
 
@@ -24,13 +25,13 @@ _TOP = frozenset({"state", "mode", "timestamp", "results"})
 
 @dataclass(frozen=True, slots=True)
 class LrmResult:
-    """How one order of the manager ended.
+    """The result of one CRM command.
 
     Attributes:
-        uid: the order, as in ``manager_status``.
-        sid: the guest.
-        state: what was to be done.
-        exit_code: 0 done, 1 failed, 2 to be tried again, 3 wrong node, 4 to 7 wrong parameters, 8 ignored.
+        uid: the command's ID, as in ``manager_status``.
+        sid: the HA resource.
+        state: the requested state.
+        exit_code: 0 done, 1 failed, 2 to be retried, 3 wrong node, 4 to 7 wrong parameters, 8 ignored.
     """
 
     uid: str
@@ -41,15 +42,15 @@ class LrmResult:
 
 @dataclass(frozen=True, slots=True)
 class LrmStatus:
-    """The HA agent of one node.
+    """The status of one node's LRM.
 
     Attributes:
-        state: ``wait_for_agent_lock`` (no watchdog: will not be fenced), ``active`` (will), ``maintenance``,
-            ``lost_agent_lock``.
+        state: ``wait_for_agent_lock`` (no watchdog, so the node will not be fenced), ``active`` (it will),
+            ``maintenance`` or ``lost_agent_lock``.
         mode: ``active``, ``restart``, ``shutdown``, ``maintenance``, ``disarm``.
-        timestamp: its last round, in seconds since the epoch by its own clock.
-        results: how orders ended, by their names.
-        extra: keys not known here.
+        timestamp: the LRM's last round, in seconds since the epoch by its node's clock.
+        results: the results of CRM commands, sorted by ID.
+        extra: keys that this parser does not know.
     """
 
     state: str
@@ -70,7 +71,7 @@ def read(text: str) -> LrmStatus:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result
 

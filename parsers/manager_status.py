@@ -1,7 +1,7 @@
-"""``/etc/pve/ha/manager_status``: what the HA manager (CRM master) last decided. Readable without quorum, stale then.
+"""``/etc/pve/ha/manager_status``: the CRM master's latest decisions. Readable without quorum, but stale in that case.
 
-The master writes it every ten seconds; a timestamp older than 30 s means that nobody manages. A cluster that never
-had a guest under HA has an empty file or ``{}``.
+The master writes the file every ten seconds. A timestamp older than 30 s means that no CRM is active. In a cluster that
+never had an HA resource, the file is empty or ``{}``.
 
 Schema::
 
@@ -30,18 +30,18 @@ _SERVICE = frozenset({"state", "node", "uid", "target", "running", "failed_nodes
 
 @dataclass(frozen=True, slots=True)
 class ServiceStatus:
-    """What the manager has in mind with one guest.
+    """The CRM's state for one HA resource.
 
     Attributes:
         sid: ``vm:100`` or ``ct:101``.
-        state: the manager's own word: ``started``, ``request_stop``, ``fence``, ``recovery``, ``freeze``, ``error`` …
-        node: where the guest is.
-        uid: names the order given to that node; its result stands in ``lrm_status`` under the same name.
-        target: where it is going, while it moves.
-        running: did the node report that it runs?
-        failed_nodes: where it could not be started.
-        maintenance_node: where it will return when that node's maintenance ends.
-        extra: keys not known here.
+        state: the CRM's internal state: ``started``, ``request_stop``, ``fence``, ``recovery``, ``freeze``, ``error`` …
+        node: the node that has the resource.
+        uid: the ID of the command for that node's LRM. ``lrm_status`` has the result under the same ID.
+        target: the destination node, while the resource is being moved.
+        running: whether the node reported that the resource is running.
+        failed_nodes: the nodes on which the resource failed to start.
+        maintenance_node: the node to which the resource returns when that node's maintenance ends.
+        extra: keys that this parser does not know.
     """
 
     sid: str
@@ -57,7 +57,7 @@ class ServiceStatus:
 
 @dataclass(frozen=True, slots=True)
 class Disarm:
-    """HA is disarmed, or on its way there: ``mode`` freeze or ignore, ``state`` disarming or disarmed."""
+    """HA is disarmed or being disarmed. ``mode`` is freeze or ignore, and ``state`` is disarming or disarmed."""
 
     mode: str
     state: str
@@ -65,16 +65,16 @@ class Disarm:
 
 @dataclass(frozen=True, slots=True)
 class ManagerStatus:
-    """The HA manager's status.
+    """The status of the CRM master.
 
     Attributes:
-        master_node: the node that manages, or was the last to do so.
-        timestamp: its last round, in seconds since the epoch by its own clock.
-        node_status: node and ``online``, ``maintenance``, ``unknown``, ``fence`` or ``gone``.
-        maintenance_requested: nodes whose maintenance an operator asked for.
-        services: the guests under HA that the manager has taken up.
+        master_node: the node of the current or most recent master.
+        timestamp: the master's last round, in seconds since the epoch by its node's clock.
+        node_status: each node with its state: ``online``, ``maintenance``, ``unknown``, ``fence`` or ``gone``.
+        maintenance_requested: the nodes for which an operator requested maintenance.
+        services: the HA resources that the CRM has processed.
         disarm: None while HA is armed.
-        extra: keys not known here.
+        extra: keys that this parser does not know.
     """
 
     master_node: str | None
@@ -87,7 +87,7 @@ class ManagerStatus:
 
 
 def read(text: str) -> ManagerStatus:
-    """Read manager_status; an empty file is that of a cluster that never used HA, so check the exit status first.
+    """Read manager_status. An empty file means that HA was never used, so check the exit status first.
 
     Raises:
         ParseError: not JSON, or a required key is missing.
@@ -99,7 +99,7 @@ def read(text: str) -> ManagerStatus:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result
 

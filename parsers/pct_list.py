@@ -1,6 +1,6 @@
 """``pct list``: the containers of this node. Exit status 0; a node without any prints nothing at all.
 
-The Lock column is blank without a lock, so it is read by its place in the line; a lock longer than its column
+The Lock column is blank without a lock, so it is read by its position in the line. A lock longer than its column
 (``snapshot-delete``) shifts the name.
 
 Schema::
@@ -32,11 +32,11 @@ class PctGuest:
     """One container of this node.
 
     Attributes:
-        vmid: its number.
+        vmid: the container's VMID.
         status: ``running`` or ``stopped``.
-        lock: what has it locked, such as ``backup`` or ``snapshot-delete``; None if nothing has.
-        name: its host name, or ``CT<vmid>``.
-        extra: columns not known here.
+        lock: the lock, such as ``backup`` or ``snapshot-delete``; None if the container is not locked.
+        name: the container's host name, or ``CT<vmid>``.
+        extra: columns that this parser does not know.
     """
 
     vmid: int
@@ -47,7 +47,7 @@ class PctGuest:
 
 
 def read(text: str) -> tuple[PctGuest, ...]:
-    """Read ``pct list``; no text at all means no container, so check the exit status first.
+    """Read ``pct list``. Empty output means that there is no container, so check the exit status first.
 
     Raises:
         ParseError: the heading is missing, a container is listed twice, or a line is not understood.
@@ -67,7 +67,7 @@ def read(text: str) -> tuple[PctGuest, ...]:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return :func:`read` as a list of dictionaries, the way jc does."""
+    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
     result: list[dict[str, Any]] = shape(read(data), raw)
     return result
 

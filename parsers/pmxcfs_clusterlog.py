@@ -1,7 +1,7 @@
-"""``/etc/pve/.clusterlog``: the last messages of the whole cluster, newest first. Readable without quorum.
+"""``/etc/pve/.clusterlog``: the latest messages of the cluster log, newest first. Readable without quorum.
 
-pmxcfs escapes quotes in messages but not backslashes: what it writes is not always JSON. Here a backslash that begins
-no escape stands for itself.
+pmxcfs escapes quotes in messages but not backslashes, so the file is not always valid JSON. This parser treats a
+backslash that starts no escape sequence as a literal backslash.
 
 Schema::
 
@@ -32,15 +32,15 @@ class ClusterLogEntry:
     """One message.
 
     Attributes:
-        uid: counts the messages of its node.
-        time: when it was sent, in seconds since the epoch by its node's clock.
+        uid: the message's sequence number on its node.
+        time: when the message was sent, in seconds since the epoch by its node's clock.
         priority: syslog priority: 3 error, 4 warning, 6 information.
-        tag: the program.
-        pid: its process.
-        node: its node.
-        user: on whose behalf.
+        tag: the program that sent the message.
+        pid: the program's process ID.
+        node: the node that sent the message.
+        user: the user on whose behalf the program acted.
         message: the message.
-        extra: keys not known here.
+        extra: keys that this parser does not know.
     """
 
     uid: int
@@ -77,7 +77,7 @@ def read(text: str) -> ClusterLog:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result
 

@@ -1,7 +1,7 @@
 """``/etc/pve/.members``: the cluster as this node's pmxcfs sees it. Readable without quorum and without API.
 
 A node that is in no cluster, or whose pmxcfs has not reached corosync yet, has neither ``cluster`` nor ``nodelist``.
-``online`` is membership of pmxcfs's own group, neither corosync's nor a ping, and goes stale on a node that is cut off.
+``online`` means membership in pmxcfs's own group, not in corosync, and is no ping. It goes stale on an isolated node.
 
 Schema::
 
@@ -33,9 +33,9 @@ class MembersCluster:
 
     Attributes:
         name: cluster name in corosync.conf.
-        config_version: of the corosync.conf that pmxcfs knows.
-        node_count: how many nodes are configured.
-        quorate: does pmxcfs think it has quorum? It is writable some seconds after corosync has it.
+        config_version: the version of the corosync.conf that pmxcfs has loaded.
+        node_count: the number of configured nodes.
+        quorate: whether pmxcfs considers itself quorate. It becomes writable a few seconds after corosync has quorum.
     """
 
     name: str
@@ -49,11 +49,11 @@ class MembersNode:
     """One configured node.
 
     Attributes:
-        name: its name.
-        nodeid: corosync's node id.
-        online: is it in pmxcfs's group?
-        ip: what its name resolves to there (not necessarily a corosync link); not always known.
-        extra: keys not known here.
+        name: the node's name.
+        nodeid: corosync's node ID.
+        online: whether the node is in pmxcfs's group.
+        ip: the address that the node resolves its own name to (not necessarily a corosync link); None if unknown.
+        extra: keys that this parser does not know.
     """
 
     name: str
@@ -65,14 +65,14 @@ class MembersNode:
 
 @dataclass(frozen=True, slots=True)
 class Members:
-    """What ``.members`` says.
+    """The content of ``.members``.
 
     Attributes:
-        nodename: the node that was asked.
-        version: counts changes since this pmxcfs started.
+        nodename: the name of the local node.
+        version: the number of changes since this pmxcfs started.
         cluster: None on a node without a cluster.
         nodes: the configured nodes; empty on a node without a cluster.
-        extra: keys not known here.
+        extra: keys that this parser does not know.
     """
 
     nodename: str
@@ -86,7 +86,7 @@ def read(text: str) -> Members:
     """Read ``/etc/pve/.members``.
 
     Raises:
-        ParseError: not JSON, a required key is missing, or the nodes listed are not as many as counted.
+        ParseError: not JSON, a required key is missing, or the node list does not match the node count.
     """
     document = Document(NAME, text)
     top = document.mapping(document.top, "the document")
@@ -111,7 +111,7 @@ def read(text: str) -> Members:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result
 

@@ -1,4 +1,4 @@
-"""``/etc/pve/.version``: counters of changes, as this node's pmxcfs counts them.
+"""``/etc/pve/.version``: the change counters of this node's pmxcfs.
 
 Counters of two nodes cannot be compared. ``starttime`` changes when this pmxcfs restarts.
 
@@ -24,14 +24,14 @@ _REQUIRED = ("starttime", "clinfo", "vmlist")
 
 @dataclass(frozen=True, slots=True)
 class PmxcfsVersion:
-    """What ``.version`` says.
+    """The content of ``.version``.
 
     Attributes:
-        starttime: start of this pmxcfs, in seconds since the epoch.
-        clinfo: counts changes of ``.members``.
-        vmlist: counts changes of ``.vmlist``.
-        files: counts changes of each file that pmxcfs watches, such as ``corosync.conf``.
-        kvstore: for each node, counts of what its daemons last sent.
+        starttime: the start time of this pmxcfs, in seconds since the epoch.
+        clinfo: the change counter of ``.members``.
+        vmlist: the change counter of ``.vmlist``.
+        files: the change counter of each file that pmxcfs watches, such as ``corosync.conf``.
+        kvstore: for each node, the change counters of the status data that its daemons broadcast.
         extra: keys that are not counters.
     """
 
@@ -69,6 +69,6 @@ def read(text: str) -> PmxcfsVersion:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result

@@ -27,10 +27,10 @@ class VmListEntry:
     """One guest.
 
     Attributes:
-        vmid: its number, unique in the cluster.
-        node: the node whose directory holds its config file, dead or alive.
+        vmid: the guest's VMID, unique in the cluster.
+        node: the node whose directory has the guest's configuration file, even if that node is down.
         type: ``qemu`` or ``lxc``.
-        version: changes whenever its config file does.
+        version: a number that changes whenever the configuration file changes.
     """
 
     vmid: int
@@ -41,12 +41,12 @@ class VmListEntry:
 
 @dataclass(frozen=True, slots=True)
 class VmList:
-    """All guests of the cluster, in the order of their numbers.
+    """All guests of the cluster, sorted by VMID.
 
     Attributes:
-        version: counts changes since this pmxcfs started.
+        version: the number of changes since this pmxcfs started.
         guests: the guests.
-        extra: keys not known here.
+        extra: keys that this parser does not know.
     """
 
     version: int
@@ -55,7 +55,7 @@ class VmList:
 
 
 def read(text: str) -> VmList:
-    """Read ``/etc/pve/.vmlist``. Without guests there is no ``ids``, and nothing else in its place.
+    """Read ``/etc/pve/.vmlist``. Without guests, ``ids`` is absent, and no unknown key may be present.
 
     Raises:
         ParseError: not JSON, a required key is missing, or a guest is of an unknown type.
@@ -74,7 +74,7 @@ def read(text: str) -> VmList:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result
 

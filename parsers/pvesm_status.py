@@ -1,4 +1,4 @@
-"""``pvesm status``: every storage as this node finds it now. It may take long where one of them does not answer.
+"""``pvesm status``: the current state of every storage on this node. It can be slow if a storage is unresponsive.
 
 Schema::
 
@@ -28,11 +28,11 @@ class StorageStatus:
     """One storage on this node.
 
     Attributes:
-        name: its name.
+        name: the storage ID.
         type: ``zfspool``, ``nfs`` and so on.
-        status: ``active``, ``inactive``, or ``disabled``: switched off, or not for this node.
-        available: what is left, in KiB; 0 where it is not active.
-        total: its size, in KiB; 0 where it is not active.
+        status: ``active``, ``inactive``, or ``disabled``, which includes storages restricted to other nodes.
+        available: the free space, in KiB; 0 if the storage is not active.
+        total: the size, in KiB; 0 if the storage is not active.
     """
 
     name: str
@@ -59,7 +59,7 @@ def read(text: str) -> tuple[StorageStatus, ...]:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return :func:`read` as a list of dictionaries, the way jc does."""
+    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
     result: list[dict[str, Any]] = shape(read(data), raw)
     return result
 

@@ -1,7 +1,7 @@
 """``pvesr list``: the replication jobs of the cluster. Exit status 0, with and without quorum.
 
-The heading is always printed. Neither source, comment nor a pending removal is shown: they stand in
-``replication.cfg``.
+The heading is always printed. The source, the comment and a pending removal are not shown; read ``replication.cfg``
+for these.
 
 Schema::
 
@@ -34,10 +34,10 @@ class ListedJob:
 
     Attributes:
         id: ``<guest>-<number>``.
-        target: the node it copies to.
+        target: the target node.
         schedule: a calendar event.
         rate: limit in MB (a million bytes) per second, or None.
-        enabled: is it switched on?
+        enabled: whether the job is enabled.
     """
 
     id: str
@@ -64,7 +64,7 @@ def read(text: str) -> tuple[ListedJob, ...]:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return :func:`read` as a list of dictionaries, the way jc does."""
+    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
     result: list[dict[str, Any]] = shape(read(data), raw)
     return result
 

@@ -1,7 +1,7 @@
-"""``pvesr status``: how the replication jobs of this node's guests went. Needs quorum, takes a lock, and writes.
+"""``pvesr status``: the results of the replication jobs of this node's guests. Needs quorum, takes a lock, and writes.
 
-Prefer ``replication_state`` with ``replication_cfg``, which need neither. Times are the node's local time. An error may
-have several lines: a line that does not begin with a job's id continues the one before.
+Prefer ``replication_state`` with ``replication_cfg``, which need no quorum or lock. Times are in the node's local time.
+An error may span several lines: a line that does not begin with a job ID continues the previous line.
 
 Schema::
 
@@ -35,16 +35,16 @@ _ENABLED = {"Yes": True, "No": False}
 
 @dataclass(frozen=True, slots=True)
 class JobStatus:
-    """How one replication job went.
+    """The status of one replication job.
 
     Attributes:
         id: ``<guest>-<number>``.
-        enabled: is it switched on?
-        target: the node it copies to.
-        last_sync: start of the last run that succeeded, as printed; None if there was none.
-        next_sync: its next run, as printed; ``pending`` if it is due; None if it never will.
-        duration: seconds the last run took.
-        fail_count: runs that failed since the last one that succeeded.
+        enabled: whether the job is enabled.
+        target: the target node.
+        last_sync: the start of the last successful run, as printed; None if there was none.
+        next_sync: the next run, as printed; ``pending`` if it is due; None if no run is scheduled.
+        duration: the duration of the last run, in seconds.
+        fail_count: the number of failed runs since the last successful run.
         state: ``OK``, ``SYNCING``, or the error, which may have several lines.
     """
 
@@ -82,7 +82,7 @@ def read(text: str) -> tuple[JobStatus, ...]:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return :func:`read` as a list of dictionaries, the way jc does."""
+    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
     result: list[dict[str, Any]] = shape(read(data), raw)
     return result
 

@@ -1,4 +1,4 @@
-"""``pveversion``: the version of Proxmox VE on this node, and the kernel that runs. Exit status 0.
+"""``pveversion``: the version of Proxmox VE on this node, and the running kernel. Exit status 0.
 
 Schema::
 
@@ -22,12 +22,12 @@ _LINE = re.compile(r"(pve-manager|proxmox-ve)/([0-9][^/\s]*)/([0-9a-z]+) \(runni
 
 @dataclass(frozen=True, slots=True)
 class PveVersion:
-    """What is installed and what runs.
+    """The installed version of Proxmox VE and the running kernel.
 
     Attributes:
         package: ``pve-manager``.
-        version: its version, such as ``9.2.11``.
-        repoid: the commit it was built from.
+        version: the package version, such as ``9.2.11``.
+        repoid: the commit that the package was built from.
         kernel: release of the running kernel.
     """
 
@@ -41,7 +41,7 @@ def read(text: str) -> PveVersion:
     """Read ``pveversion`` without options.
 
     Raises:
-        ParseError: anything but the one line it prints.
+        ParseError: the text is anything but the single version line.
     """
     source = Source(NAME, text)
     source.refuse_nothing()
@@ -54,6 +54,6 @@ def read(text: str) -> PveVersion:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result

@@ -29,9 +29,9 @@ class PackageVersion:
     """One package.
 
     Attributes:
-        name: its name.
-        version: its version; None if it is not correctly installed.
-        note: what stands in parentheses, such as ``running kernel: 6.17.4-1-pve``, or why there is no version.
+        name: the package name.
+        version: the package version; None if the package is not correctly installed.
+        note: the text in parentheses, such as ``running kernel: 6.17.4-1-pve``, or the reason why there is no version.
     """
 
     name: str
@@ -72,6 +72,6 @@ def read(text: str) -> PackageVersions:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result

@@ -1,6 +1,6 @@
 """``qm list``: the virtual machines of this node. Exit status 0; a node without any prints nothing at all.
 
-Without ``--full 1`` the status is only ``running`` or ``stopped``: a paused machine shows as running.
+Without ``--full 1`` the status is only ``running`` or ``stopped``: a paused VM shows as running.
 
 Schema::
 
@@ -32,13 +32,13 @@ class QmGuest:
     """One virtual machine of this node.
 
     Attributes:
-        vmid: its number.
-        name: its name; ``VM <vmid>``, with a blank, if it has none.
+        vmid: the VMID.
+        name: the VM's name; ``VM <vmid>``, with a space, if it has none.
         status: ``running``, ``stopped``; with ``--full 1`` also ``paused`` and others.
         memory_mib: configured memory in MiB.
         bootdisk_gib: size of the boot disk in GiB; 0 without one.
-        pid: process id of its QEMU, 0 if none runs.
-        extra: columns not known here.
+        pid: the process ID of the VM's QEMU; 0 if it is not running.
+        extra: columns that this parser does not know.
     """
 
     vmid: int
@@ -51,7 +51,7 @@ class QmGuest:
 
 
 def read(text: str) -> tuple[QmGuest, ...]:
-    """Read ``qm list``; no text at all means no machine, so check the exit status first.
+    """Read ``qm list``. Empty output means that there is no VM, so check the exit status first.
 
     Raises:
         ParseError: the heading or a column of it is missing, a VM is listed twice, or a line is not understood.
@@ -71,7 +71,7 @@ def read(text: str) -> tuple[QmGuest, ...]:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return :func:`read` as a list of dictionaries, the way jc does."""
+    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
     result: list[dict[str, Any]] = shape(read(data), raw)
     return result
 

@@ -30,17 +30,17 @@ class ReplicationJob:
 
     Attributes:
         id: ``<guest>-<number>``.
-        guest: the guest it copies.
-        number: tells the jobs of one guest apart.
+        guest: the VMID of the replicated guest.
+        number: the job's number among the jobs of that guest.
         type: ``local``.
-        target: the node it copies to.
-        source: the node that owned the guest when the job was last written; the owner now is in ``.vmlist``.
+        target: the target node.
+        source: the node that owned the guest when the job was last written; ``.vmlist`` has the current owner.
         schedule: a calendar event; None means every 15 minutes.
         rate: limit in MB (a million bytes) per second, or None.
-        comment: what the operator wrote, decoded.
-        disabled: is it switched off?
-        remove_job: ``full`` or ``local`` if it waits to be removed.
-        extra: options not known here.
+        comment: the operator's comment, decoded.
+        disabled: whether the job is disabled.
+        remove_job: ``full`` or ``local`` if the job is marked for removal.
+        extra: options that this parser does not know.
     """
 
     id: str
@@ -61,14 +61,14 @@ def read(text: str) -> tuple[ReplicationJob, ...]:
     """Read replication.cfg; an empty file has no job.
 
     Raises:
-        ParseError: a line is not understood, a job has no target or a malformed id, or a job or option stands twice.
+        ParseError: a line is not understood, a job has no target or a malformed id, or a job or option occurs twice.
     """
     sections = Sections(NAME, text)
     return tuple(_job(sections, section) for section in sections.all)
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return :func:`read` as a list of dictionaries, the way jc does."""
+    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
     result: list[dict[str, Any]] = shape(read(data), raw)
     return result
 

@@ -1,7 +1,8 @@
-"""``/var/lib/pve-manager/pve-replication-state.json``: how the replication jobs of this node's guests went.
+"""``/var/lib/pve-manager/pve-replication-state.json``: the results of the replication jobs of this node's guests.
 
-Local to the node that owns the guests, and written by its scheduler; needs neither quorum nor pmxcfs. Times are seconds
-since the epoch by that node's clock; 0 means never. Keyed by guest and target, not by job.
+The file is local to the node that owns the guests, and is written by its scheduler. Reading it needs neither quorum nor
+pmxcfs. Times are seconds since the epoch by that node's clock; 0 means never. Entries are keyed by guest and target,
+not by job.
 
 Schema::
 
@@ -42,22 +43,22 @@ _KNOWN = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class ReplicationState:
-    """How one job went.
+    """The state of one replication job.
 
     Attributes:
-        guest: the guest it copies.
-        target: the node it copies to.
-        last_sync: start of the last run that succeeded: the copy is as old as that.
-        last_try: start of the last run.
-        last_iteration: when the scheduler last looked at it.
-        fail_count: runs that failed since the last one that succeeded.
-        duration: seconds the last run took.
-        last_node: the node that ran it.
-        storages: the storages it copies.
-        error: why the last run failed; may have several lines.
-        pid: process of a run in progress (check with *ptime* that it is still the same process).
+        guest: the VMID of the replicated guest.
+        target: the target node.
+        last_sync: the start of the last successful run, which determines the age of the replica.
+        last_try: the start of the last run.
+        last_iteration: when the scheduler last considered the job.
+        fail_count: the number of failed runs since the last successful run.
+        duration: the duration of the last run, in seconds.
+        last_node: the node that last ran the job.
+        storages: the replicated storages.
+        error: the error of the last run; may have several lines.
+        pid: the process ID of a run in progress. Use *ptime* to check that it is still the same process.
         ptime: start time of that process, in clock ticks since boot.
-        extra: keys not known here.
+        extra: keys that this parser does not know.
     """
 
     guest: int
@@ -76,10 +77,10 @@ class ReplicationState:
 
 
 def read(text: str) -> tuple[ReplicationState, ...]:
-    """Read the state file; ``{}`` is a node without jobs.
+    """Read the state file, which is ``{}`` on a node without jobs.
 
     Raises:
-        ParseError: not JSON, a guest or target is none, or a required key is missing.
+        ParseError: not JSON, a guest or target is invalid, or a required key is missing.
     """
     document = Document(NAME, text)
     guests = document.mapping(document.top, "the document")
@@ -91,7 +92,7 @@ def read(text: str) -> tuple[ReplicationState, ...]:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return :func:`read` as a list of dictionaries, the way jc does."""
+    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
     result: list[dict[str, Any]] = shape(read(data), raw)
     return result
 

@@ -2,9 +2,8 @@
 
 Schema::
 
-    [{"id": string, "type": string, "content": [string], "nodes": [string], "disabled": boolean, "shared": boolean or
-    null,
-      "options": [[string, string]]}]
+    [{"id": string, "type": string, "content": [string], "nodes": [string], "disabled": boolean,
+      "shared": boolean or null, "options": [[string, string]]}]
 """
 
 from __future__ import annotations
@@ -24,13 +23,13 @@ class Storage:
     """One storage.
 
     Attributes:
-        id: its name, as in ``local-zfs:vm-100-disk-0``.
+        id: the storage ID, as in ``local-zfs:vm-100-disk-0``.
         type: ``dir``, ``zfspool``, ``lvmthin``, ``nfs`` and so on.
-        content: what may be stored there, such as ``images``; empty if the file does not say.
-        nodes: the nodes that have it; empty means all.
-        disabled: is it switched off?
-        shared: what the file says; None if nothing (network storages are shared all the same).
-        options: all options as they stand in the file.
+        content: the allowed content types, such as ``images``; empty if the option is not set.
+        nodes: the nodes on which the storage is available; empty means all.
+        disabled: whether the storage is disabled.
+        shared: the ``shared`` option; None if it is not set. Network storages are shared even without it.
+        options: all options, verbatim.
     """
 
     id: str
@@ -50,10 +49,10 @@ class Storage:
 
 
 def read(text: str) -> tuple[Storage, ...]:
-    """Read storage.cfg; Proxmox VE writes one at installation, and without it has the storage ``local`` only.
+    """Read storage.cfg. Proxmox VE creates the file at installation; without it, only the storage ``local`` exists.
 
     Raises:
-        ParseError: a line is not understood, or a storage or option stands twice.
+        ParseError: a line is not understood, or a storage or option occurs twice.
     """
     sections = Sections(NAME, text)
     seen: set[str] = set()
@@ -77,6 +76,6 @@ def read(text: str) -> tuple[Storage, ...]:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return :func:`read` as a list of dictionaries, the way jc does."""
+    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
     result: list[dict[str, Any]] = shape(read(data), raw)
     return result

@@ -1,7 +1,7 @@
-"""``/var/log/pve/tasks/active`` and ``…/index``: the tasks of one node, and how they ended. Needs no daemon.
+"""``/var/log/pve/tasks/active`` and ``…/index``: the tasks of one node, with their results. Needs no daemon.
 
-``active`` has ``UPID 0`` for a task that runs and ``UPID 1 END STATUS`` for one that ended; ``index`` gets ``UPID END
-STATUS`` some seconds later. No text at all means no task.
+``active`` has ``UPID 0`` for a running task and ``UPID 1 END STATUS`` for a finished task. ``index`` gets ``UPID END
+STATUS`` a few seconds later. Empty input means that there are no tasks.
 
 Schema::
 
@@ -34,9 +34,9 @@ class Task:
     """One task.
 
     Attributes:
-        upid: its name, taken apart.
-        endtime: its end, in seconds since the epoch; None while it runs.
-        status: ``OK``, ``WARNINGS: 2``, ``unexpected status`` (it was killed) or the error; None while it runs.
+        upid: the task's ID, split into its fields.
+        endtime: the end time, in seconds since the epoch; None while the task is running.
+        status: ``OK``, ``WARNINGS: 2``, ``unexpected status`` (killed) or the error; None while the task is running.
     """
 
     upid: Upid
@@ -45,7 +45,7 @@ class Task:
 
     @property
     def succeeded(self) -> bool:
-        """Did it end well, with or without warnings?"""
+        """Whether the task finished successfully, with or without warnings."""
         return self.status is not None and (self.status == "OK" or self.status.startswith("WARNINGS:"))
 
 
@@ -65,7 +65,7 @@ def read_upid(text: str) -> Upid:
     """Read one UPID.
 
     Raises:
-        ParseError: it is none.
+        ParseError: the text is not a UPID.
     """
     match = PATTERN.fullmatch(text.strip())
     if match is None:
@@ -74,7 +74,7 @@ def read_upid(text: str) -> Upid:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return :func:`read` as a list of dictionaries, the way jc does."""
+    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
     result: list[dict[str, Any]] = shape(read(data), raw)
     return result
 

@@ -1,7 +1,7 @@
-"""``/var/log/pve/tasks/X/UPID:…``: what a task printed, and how it ended. Needs no daemon.
+"""``/var/log/pve/tasks/X/UPID:…``: the output and result of a task. Needs no daemon.
 
-The last line is ``TASK OK``, ``TASK WARNINGS: n`` or ``TASK ERROR: why`` once the task has ended. A task that was
-killed has none of them, so a log without an end says nothing about whether the task still runs: ask ``task_index``.
+The last line of a finished task is ``TASK OK``, ``TASK WARNINGS: n`` or ``TASK ERROR: reason``. A killed task has no
+such line, so its absence does not show that the task is still running. Use ``task_index`` to find out.
 
 Schema::
 
@@ -29,9 +29,9 @@ class TaskLog:
     """The log of one task.
 
     Attributes:
-        lines: what it printed, without the end.
-        ended: does the log have an end?
-        status: ``OK``, ``WARNINGS: 2`` or the error, as the task index says it; None without an end.
+        lines: the task's output, without the final status line.
+        ended: whether the log has a final status line.
+        status: ``OK``, ``WARNINGS: 2`` or the error, as in the task index; None without a final status line.
     """
 
     lines: tuple[str, ...]
@@ -40,7 +40,7 @@ class TaskLog:
 
 
 def read(text: str) -> TaskLog:
-    """Read a task's log; a task that has printed nothing yet has an empty one.
+    """Read a task's log, which is empty if the task has not printed anything yet.
 
     Raises:
         ParseError: the only line is the error message of the command that was to read the file.
@@ -49,7 +49,7 @@ def read(text: str) -> TaskLog:
     lines = source.lines
     if len(lines) == 1 and _READER.match(lines[0]):
         raise source.error("got an error message instead of the file contents", 1)
-    # An error may have several lines: the end is the last line that looks like one.
+    # An error may span several lines, so search backwards for the last line that looks like a status line.
     for number in range(len(lines), 0, -1):
         match = _END.fullmatch(lines[number - 1])
         if match is not None and (match["error"] is not None or number == len(lines)):
@@ -59,6 +59,6 @@ def read(text: str) -> TaskLog:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result

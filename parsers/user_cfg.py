@@ -1,6 +1,6 @@
 """``/etc/pve/user.cfg``: the pools, and which guests and storages are in them. Readable without quorum.
 
-Lines of users, groups, roles, tokens and permissions are passed over: they are nobody's business here.
+Lines for users, groups, roles, tokens and permissions are skipped, because pvefleet does not need them.
 
 Schema::
 
@@ -31,10 +31,10 @@ class Pool:
     """One pool.
 
     Attributes:
-        name: its name; a pool inside another is ``outer/inner``.
-        comment: what the operator wrote.
-        vmids: the guests in it, as they stand there; a pool inside it has its own.
-        storages: the storages in it.
+        name: the pool's name; ``outer/inner`` for a nested pool.
+        comment: the operator's comment.
+        vmids: the pool's guests, in file order, without those of nested pools.
+        storages: the pool's storages.
     """
 
     name: str
@@ -45,11 +45,11 @@ class Pool:
 
 @dataclass(frozen=True, slots=True)
 class UserCfg:
-    """What user.cfg says of pools.
+    """The pools in user.cfg.
 
     Attributes:
         pools: the pools, in the order of the file.
-        extra: lines of a kind not known here: the kind and the rest.
+        extra: lines of unknown kinds, each as the kind and the rest of the line.
     """
 
     pools: tuple[Pool, ...]
@@ -60,7 +60,7 @@ def read(text: str) -> UserCfg:
     """Read user.cfg, or its lines that begin with ``pool:``.
 
     Raises:
-        ParseError: no text at all, an error message instead of a file, a pool twice, or a line that is not understood.
+        ParseError: the text is empty or an error message, a pool occurs twice, or a line is not understood.
     """
     source = Source(NAME, text)
     source.refuse_nothing()
@@ -84,7 +84,7 @@ def read(text: str) -> UserCfg:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a dictionary, the way jc does."""
+    """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result
 

@@ -1,7 +1,7 @@
 """``zfs list -Hp -o …`` and ``zfs get -Hp …``: datasets, volumes and snapshots, with exact numbers.
 
-One a line, divided by tabs. There is no heading: the columns are those that were asked for. Nothing to list is no
-text at all, with exit status 0.
+Each line is one entry, with tab-separated columns. There is no heading, so the caller must know which columns it
+requested. If there is nothing to list, the output is empty and the exit status is 0.
 
 Schema::
 
@@ -41,7 +41,7 @@ class ZfsEntry:
 
     Attributes:
         name: ``pool/path`` or ``pool/path@snapshot``.
-        properties: the other columns and their values, as printed; bytes, seconds since the epoch.
+        properties: the other columns with their values as printed: sizes in bytes, times in seconds since the epoch.
     """
 
     name: str
@@ -54,19 +54,19 @@ class ZfsEntry:
 
     @property
     def snapshot(self) -> str | None:
-        """Return the snapshot's own name, or None if this is none."""
+        """Return the part of the name after ``@``, or None if the entry is not a snapshot."""
         return self.name.partition("@")[2] or None
 
     def get(self, column: str) -> str | None:
-        """Return the value of *column*; None if it was not asked for or does not apply (``-``)."""
+        """Return the value of *column*; None if it was not requested or does not apply (``-``)."""
         value = dict(self.properties).get(column)
         return None if value == "-" else value
 
     def int(self, column: str) -> int | None:
-        """Return the whole number in *column*; None if it was not asked for or does not apply.
+        """Return the integer in *column*; None if it was not requested or does not apply.
 
         Raises:
-            ParseError: it is not a whole number.
+            ParseError: the value is not an integer.
         """
         value = self.get(column)
         if value is None:
@@ -77,15 +77,15 @@ class ZfsEntry:
 
 
 def read(text: str, columns: tuple[str, ...] = DEFAULT) -> tuple[ZfsEntry, ...]:
-    """Read ``zfs list -Hp``; no text at all means nothing to list, so check the exit status first.
+    """Read ``zfs list -Hp``. Empty output means that there is nothing to list, so check the exit status first.
 
     Args:
-        text: what was printed.
-        columns: what ``-o`` named, ``name`` first.
+        text: the command's output.
+        columns: the columns that were requested with ``-o``, ``name`` first.
 
     Raises:
-        ParseError: a line has not that many columns, a name or number is none, or (but for ``zfs get``) a name is
-            listed twice.
+        ParseError: a line has the wrong number of columns, a name or number is invalid, or (except for ``zfs get``) a
+            name is listed twice.
     """
     source = Source(NAME, text)
     entries: list[ZfsEntry] = []
@@ -103,6 +103,6 @@ def read(text: str, columns: tuple[str, ...] = DEFAULT) -> tuple[ZfsEntry, ...]:
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return :func:`read` with the default columns as a list of dictionaries, the way jc does."""
+    """Return :func:`read` with the default columns as a list of dictionaries, in jc's format."""
     result: list[dict[str, Any]] = shape(read(data), raw)
     return result
