@@ -1,4 +1,4 @@
-"""Findings of certificates that are ordered from an ACME authority."""
+"""Findings about certificates from an ACME CA."""
 
 from __future__ import annotations
 

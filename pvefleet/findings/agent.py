@@ -1,4 +1,4 @@
-"""The agent on nodes, and its black box."""
+"""Findings about pvefleet's agent and its black box."""
 
 from pvefleet.findings.kind import Kind
 

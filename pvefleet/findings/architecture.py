@@ -1,4 +1,4 @@
-"""How the cluster is built: votes, links, size. Nothing is broken now, but one more fault would be."""
+"""Findings about the cluster's design (votes, links, size): nothing is broken, but redundancy may be lacking."""
 
 from __future__ import annotations
 

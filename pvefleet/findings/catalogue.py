@@ -1,7 +1,7 @@
-"""The catalogue of findings: every code there is, what it means, what to do, and whether the risk may be accepted.
+"""The catalogue of findings: every code with its meaning, its fix, and whether the risk may be accepted.
 
-The modules beside this one have them, one for each area; docs/findings.md is generated from them. A code is never
-given a new meaning, and never used again.
+The kinds are defined in the other modules of this package, one per area; docs/findings.md is generated from them.
+A code never changes its meaning and is never reused.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ from pvefleet.findings.kind import Kind
 
 
 def kinds_in(area: ModuleType) -> tuple[Kind, ...]:
-    """Return the kinds of finding that a module beside this one has, in its order."""
+    """Return the kinds of finding that the module *area* defines, in order of definition."""
     return tuple(kind for kind in vars(area).values() if isinstance(kind, Kind))
 
 
@@ -100,11 +100,11 @@ def kind_of(code: str) -> Kind:
     """Return the kind of finding with this code.
 
     Raises:
-        KeyError: there is none.
+        KeyError: the code is unknown.
     """
     return _BY_CODE[code]
 
 
 def singly(code: str) -> bool:
-    """Is a risk of this kind taken for one subject at a time?"""
+    """Check that a risk with this code must be accepted for each subject separately."""
     return code in _BY_CODE and _BY_CODE[code].singly

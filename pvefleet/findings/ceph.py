@@ -1,4 +1,4 @@
-"""Ceph: whether it can do without a node, and what a change has left set there."""
+"""Findings about Ceph: whether it tolerates stopping a node, its health, and flags that a run left set."""
 
 from pvefleet.findings.kind import Kind
 

@@ -1,4 +1,4 @@
-"""Findings of certificates: their ends, what is missing, what pveproxy serves in their place."""
+"""Findings about certificates: expiry, missing files, and the certificate that pveproxy serves."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Changes of corosync.conf: what stands in their way, and risks that an operator may take by name."""
+"""Findings about changes to corosync.conf: blockers, and risks that an operator may accept."""
 
 from pvefleet.findings.kind import Kind
 
@@ -70,4 +70,3 @@ LINK_CUT_UNDER_WATCHDOG = Kind(
     "`pvefleet ha.status`",
     acceptable=True,
 )
-"""Every kind of finding about changes of corosync's configuration."""

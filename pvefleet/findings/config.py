@@ -1,4 +1,4 @@
-"""corosync.conf, its copies, and hosts.toml against the nodelist."""
+"""Findings about corosync.conf, its copies, and differences between hosts.toml and the nodelist."""
 
 from __future__ import annotations
 

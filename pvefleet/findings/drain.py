@@ -1,4 +1,4 @@
-"""Nodes that are emptied, and rebooted or shut down; guests that HA is told to move."""
+"""Findings about draining, rebooting or shutting down a node, and about migrating HA resources."""
 
 from pvefleet.findings.kind import Kind
 

@@ -1,4 +1,4 @@
-"""What a drill finds: guests that would not come back, or not as the objectives ask."""
+"""Findings of a recovery drill: guests that could not be recovered, or not within the RPO and RTO."""
 
 from pvefleet.findings.kind import Kind
 

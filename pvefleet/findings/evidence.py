@@ -1,4 +1,7 @@
-"""Evidence that a node is down, and the management controllers that give the strongest of it. Nothing is acceptable."""
+"""Findings about the evidence that a node is down, and about BMCs and forced power-offs.
+
+A sign of life or insufficient evidence can never be accepted.
+"""
 
 from __future__ import annotations
 

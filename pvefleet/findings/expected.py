@@ -1,4 +1,4 @@
-"""Expected votes set by hand."""
+"""Findings about lowering expected votes."""
 
 from pvefleet.findings.kind import Kind
 
@@ -43,4 +43,3 @@ POSSIBLE_VOTES = Kind(
     "Choose the lowest value to keep quorum if another node fails. When all nodes are online again, restore expected "
     "votes: `pvefleet cluster.expected --restore`",
 )
-"""Every kind of finding about expected votes."""

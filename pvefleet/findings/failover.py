@@ -1,4 +1,4 @@
-"""Guests that are taken over from a node that is down."""
+"""Findings about failing over the guests of a node that is down."""
 
 from pvefleet.findings.kind import Kind
 

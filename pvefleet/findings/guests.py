@@ -1,4 +1,4 @@
-"""Guests and their snapshots."""
+"""Findings about guests and their snapshots."""
 
 from __future__ import annotations
 

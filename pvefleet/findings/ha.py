@@ -1,4 +1,4 @@
-"""High availability: manager, agents, watchdogs, guests under HA, rules and groups."""
+"""Findings about HA: the CRM, LRMs, watchdogs, resources, rules and groups."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The state of the machines: clocks, versions."""
+"""Findings about the nodes' health: clocks, versions, name resolution and services."""
 
 from __future__ import annotations
 

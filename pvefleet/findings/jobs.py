@@ -1,4 +1,4 @@
-"""Changes of replication jobs: what stands in the way of a copy, and risks that an operator may take by name."""
+"""Findings about changes to replication jobs: blockers, and risks that an operator may accept."""
 
 from pvefleet.findings.kind import Kind
 
@@ -112,4 +112,3 @@ ENCRYPTED_NOT_SENDABLE = Kind(
     "every run fails. A target node with such a version may store the disk unencrypted.",
     "Upgrade both {source} and {target}. Run on each node, starting on {target}: `apt update && apt full-upgrade`",
 )
-"""Every kind of finding about changes of replication jobs."""

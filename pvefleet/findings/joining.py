@@ -1,4 +1,4 @@
-"""Joins that broke off, and what is done about them."""
+"""Findings of ``cluster.join`` beyond the preflight, such as an incomplete join."""
 
 from __future__ import annotations
 
@@ -30,4 +30,3 @@ OWN_KEY_UNKNOWN = Kind(
     "To keep SSH access to {subject}, write the public key next to the private key on your workstation: `ssh-keygen "
     "-y -f KEY >KEY.pub`. Then run the join: `pvefleet -H {subject} cluster.join`",
 )
-"""What ``cluster.join`` says beyond the preflight."""

@@ -1,4 +1,4 @@
-"""One kind of finding: its code, what it means, what to do."""
+"""The definition of a kind of finding: its code, its meaning and its fix."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ _PLACEHOLDER = re.compile(r"\{([a-z]+)\}")
 _COMMAND = re.compile(r"`([^`]+)`")
 
 Named = str | int | Sequence[str]
-"""What stands in the place of a placeholder: a word of a command line, or several."""
+"""The value of a placeholder in a fix: one command line argument, or several."""
 
 
 class Kind(str):
-    """One kind of finding. As a text it is its code, ``AREA-S-NNNN``; S is E (critical), W (warning) or I (info).
+    """One kind of finding. Its string value is the code, ``AREA-S-NNNN``; S is E (critical), W (warning) or I (info).
 
     Attributes:
-        name: what it is, in a few words.
-        meaning: what it means for the cluster.
+        name: a short description of the problem.
+        meaning: the cause, and the consequences for the cluster.
         fix: what to do next, ending in a command to paste. Each command is enclosed in backticks, as in Markdown.
             ``{subject}`` is the finding's subject; other placeholders are keyword arguments of :meth:`finding`.
-        acceptable: may an operator take the risk by name?
-        singly: is it taken for one subject at a time? What is lost for good is not agreed to in one word for all.
+        acceptable: whether an operator may accept the risk with ``--accept``.
+        singly: whether the risk must be accepted for each subject separately, as permanent data loss must.
     """
 
     name: str
@@ -45,7 +45,7 @@ class Kind(str):
 
     @property
     def code(self) -> str:
-        """The code alone."""
+        """The code as a plain string."""
         return str(self)
 
     @property
@@ -55,7 +55,7 @@ class Kind(str):
 
     @property
     def usual_fix(self) -> str:
-        """The fix without a cluster's names: ``{subject}`` becomes SUBJECT."""
+        """The generic fix, with placeholders in capitals: ``{subject}`` becomes SUBJECT."""
         return _filled(_plain(self.fix), {})
 
     @property
@@ -81,12 +81,12 @@ class Kind(str):
         """Return a finding of this kind.
 
         Args:
-            subject: what it is about.
+            subject: the node, link, guest or cluster that the finding is about.
             message: one sentence for the operator, without a trailing full stop.
-            evidence: what was seen, and where.
-            fix: in the place of the kind's own, where what was seen asks for something else; with placeholders as well.
+            evidence: what was observed, and where.
+            fix: a template that replaces the kind's fix, if the evidence calls for a different action.
             affected: the VMIDs or systemd units that the finding covers.
-            names: what the placeholders of the fix stand for, beside ``{subject}``.
+            names: the values for the placeholders of the fix, other than ``{subject}``.
         """
         values = {name: _pasted(value) for name, value in {"subject": subject, **names}.items()}
         template = fix or self.fix
@@ -97,22 +97,22 @@ class Kind(str):
         )
 
     def retold(self, text: str, fix: str) -> str:
-        """Return *text*, the kind's fix in another language, with the names that a finding's *fix* has.
+        """Return *text*, a translation of the kind's fix, filled with the placeholder values of a finding's *fix*.
 
-        What is no fix of the kind's own stays as it is.
+        If *fix* does not match the kind's template, it is returned unchanged.
         """
         names: list[str] = []
         pattern = ""
-        for at, part in enumerate(_PLACEHOLDER.split(_plain(self.fix))):
-            if at % 2 == 0:
+        for index, part in enumerate(_PLACEHOLDER.split(_plain(self.fix))):
+            if index % 2 == 0:
                 pattern += re.escape(part)
             elif part in names:
                 pattern += f"(?P={part})"
             else:
                 names.append(part)
                 pattern += f"(?P<{part}>.*?)"
-        found = re.fullmatch(pattern, fix, re.DOTALL)
-        return _filled(_plain(text), found.groupdict()) if found else fix
+        match = re.fullmatch(pattern, fix, re.DOTALL)
+        return _filled(_plain(text), match.groupdict()) if match else fix
 
 
 def _plain(template: str) -> str:
@@ -125,12 +125,12 @@ def _commands(template: str, names: Mapping[str, str]) -> tuple[str, ...]:
 
 
 def _filled(text: str, names: Mapping[str, str]) -> str:
-    """Return *text* with *names* in the place of its placeholders; one that has none is a word in capitals."""
-    return _PLACEHOLDER.sub(lambda found: names.get(found[1], found[1].upper()), text)
+    """Replace the placeholders in *text* with *names*. A placeholder without a value becomes its name in capitals."""
+    return _PLACEHOLDER.sub(lambda match: names.get(match[1], match[1].upper()), text)
 
 
 def _pasted(value: Named) -> str:
-    """Return what a fix has, which is for pasting: quoted where a shell would not take it as it is."""
+    """Return *value* as shell arguments, quoted where necessary, so that the fix can be pasted."""
     if isinstance(value, str | int):
         return shlex.quote(str(value)) if value != "" else ""
     return " ".join(map(shlex.quote, value))

@@ -1,4 +1,4 @@
-"""Corosync's links."""
+"""Findings about corosync links."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes that cannot be read, or are not who they should be."""
+"""Findings about nodes that cannot be read, or whose identity is wrong."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sources that gave nothing, or nothing that is understood."""
+"""Findings about sources that could not be read or parsed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The cluster file system."""
+"""Findings about pmxcfs, the cluster file system."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Before a node begins a cluster or joins one: what speaks against it."""
+"""Findings of ``cluster.preflight``, which also block ``cluster.create`` and ``cluster.join``."""
 
 from __future__ import annotations
 
@@ -334,4 +334,3 @@ PACKETS_LOST = Kind(
     "{nodes} cluster.preflight`",
     acceptable=True,
 )
-"""What ``cluster.preflight`` says, and what ``cluster.create`` and ``cluster.join`` refuse for."""

@@ -1,4 +1,4 @@
-"""What a QDevice needs before it is set up, and what one leaves behind."""
+"""Findings about setting up and removing a QDevice: prerequisites and leftovers."""
 
 from __future__ import annotations
 
@@ -114,4 +114,3 @@ QNETD_CERTIFICATE_THERE = Kind(
     "No action is needed if this cluster has used this QNetd server before. Otherwise use a different server. Show "
     "the QDevice status: `pvefleet cluster.qdevice-status`",
 )
-"""Every kind of finding about setting up and removing a QDevice."""

@@ -1,4 +1,4 @@
-"""Quorum, membership, and corosync itself."""
+"""Findings about quorum, membership, the QDevice vote and the corosync daemon."""
 
 from __future__ import annotations
 

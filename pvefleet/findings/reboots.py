@@ -1,4 +1,4 @@
-"""Reboots, and the updates that come with them."""
+"""Findings about reboots and the package upgrades that precede them."""
 
 from __future__ import annotations
 

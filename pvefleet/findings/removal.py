@@ -1,4 +1,4 @@
-"""Nodes that leave a cluster."""
+"""Findings about removing a node from the cluster."""
 
 from pvefleet.findings.kind import Kind
 
@@ -135,4 +135,3 @@ DEAD_NODE_HAS_LAST_DATA = Kind(
     "Keep the disks of {subject} until these guests are running again. Check their replicas: `pvefleet "
     "replication.status`",
 )
-"""Every kind of finding about a removal."""

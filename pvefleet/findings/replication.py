@@ -1,4 +1,4 @@
-"""Storage replication: jobs that fail, are late, cannot run, and guests whose copies would not serve."""
+"""Findings about replication: jobs that fail, are overdue or cannot run, and replicas that are unusable."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Restarting corosync: risks that an operator may take by name."""
+"""Findings about restarting corosync: blockers, and risks that an operator may accept."""
 
 from pvefleet.findings.kind import Kind
 
@@ -41,4 +41,3 @@ GUEST_MIGRATING = Kind(
     "list --source active`",
     acceptable=True,
 )
-"""Every kind of finding about restarting corosync."""

@@ -1,4 +1,4 @@
-"""Runbooks that cannot be filled in because a source did not answer."""
+"""Findings about runbooks that cannot be rendered because a source could not be read."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Changes that were begun with this tool and are not over."""
+"""Findings about pvefleet runs that have not finished."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes that are separated from what they have of a cluster."""
+"""Findings about resetting a node to a standalone node."""
 
 from pvefleet.findings.kind import Kind
 
@@ -76,4 +76,3 @@ LAST_CONFIGURATIONS_WOULD_GO = Kind(
     "keep any of the other guests, move its configuration on {subject}: `mv -n {file} {folder}`",
     acceptable=True,
 )
-"""Every kind of finding about a separation."""

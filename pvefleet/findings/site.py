@@ -1,4 +1,4 @@
-"""A whole site that goes off, and comes back."""
+"""Findings about shutting down and starting the whole cluster."""
 
 from pvefleet.findings.kind import Kind
 

@@ -1,4 +1,4 @@
-"""Taking, deleting and going back to snapshots: what a plan says beforehand."""
+"""Findings of the pre-checks for creating, deleting and rolling back snapshots."""
 
 from __future__ import annotations
 
@@ -291,4 +291,3 @@ GUESTS_LEFT_OUT_RUN_STATE = Kind(
     "Select the guests by VMID without --only-running, or restore access to their nodes. Check the nodes: "
     "`pvefleet cluster.nodes`",
 )
-"""Every kind of finding about changes of snapshots."""

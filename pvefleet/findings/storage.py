@@ -1,4 +1,4 @@
-"""A node's own disk, and its storages."""
+"""Findings about a node's root disk and its storages."""
 
 from pvefleet.findings.kind import Kind
 

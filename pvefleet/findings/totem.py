@@ -1,4 +1,4 @@
-"""Changes of corosync.conf: timers, links, drift between files and running values, votes."""
+"""Findings about corosync.conf: timers, link edits, drift between files and running values, and votes."""
 
 from __future__ import annotations
 
