@@ -97,9 +97,9 @@ class ApplySnapshots(RecurringProcedure[Premise]):
         memory = saved_memory(facts, selection.guests) if self.create.ram else {}
         blocked = without_room(facts, selection.guests, percent=self.create.full, accepted=self.accepted, memory=memory)
         blocked |= {
-            guest.vmid: f"old snapshots could not be pruned: {why}"
+            guest.vmid: f"old snapshots could not be pruned: {reason}"
             for guest in selection.guests
-            if (why := not_known(guest))
+            if (reason := not_known(guest))
         }
         blocked |= {guest.vmid: f"it is unknown whether guest {guest.vmid} is running" for guest in selection.unclear}
         if self.create.ram:

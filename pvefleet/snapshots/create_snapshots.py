@@ -21,6 +21,7 @@ from pvefleet.guests import guest_marks
 from pvefleet.guests.guest_inventory import Guest
 from pvefleet.guests.guest_lanes import READS, TASK_SECONDS, Limits, PlacedGuest, place_of
 from pvefleet.guests.guest_storages import full_storages
+from pvefleet.guests.selection import Meant, meant
 from pvefleet.snapshots import snapshot_guests
 from pvefleet.snapshots.snapshot_guests import about
 from pvefleet.snapshots.snapshot_memory import has_memory, memory_findings, saved_memory
@@ -88,9 +89,9 @@ class CreateSnapshots(Procedure[Premise]):
     def summary_of(self, premise: Premise) -> str:
         return f"take snapshot {premise.name} of {named([guest.shown for guest in premise.guests], 'guest')}"
 
-    def meant(self, facts: ClusterFacts) -> snapshot_guests.Meant:
+    def meant(self, facts: ClusterFacts) -> Meant:
         """Return the guests that the options select."""
-        return snapshot_guests.meant(facts, self.guests, self.on, only_running=self.only_running)
+        return meant(facts, self.guests, self.on, only_running=self.only_running)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield findings about the guests and the free space on their storages."""

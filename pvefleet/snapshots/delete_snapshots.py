@@ -26,6 +26,7 @@ from pvefleet.guests.guest_lanes import READS, TASK_SECONDS, Limits, PlacedGuest
 from pvefleet.guests.guest_locks import unlock
 from pvefleet.guests.lost_disks import WithoutDisks
 from pvefleet.guests.replication_view import JobPlace
+from pvefleet.guests.selection import Meant, meant
 from pvefleet.guests.snapshot_disks import jobs_of, runs_first
 from pvefleet.replication import job_run
 from pvefleet.replication.replication_run import run_step
@@ -89,7 +90,7 @@ class _Chosen:
         spared: the guests that keep their snapshots, because their data exists only on other nodes.
     """
 
-    meant: snapshot_guests.Meant
+    meant: Meant
     going: tuple[tuple[Guest, tuple[str, ...]], ...]
     spared: tuple[WithoutDisks, ...]
 
@@ -176,7 +177,7 @@ class _Deletion(Procedure[Premise]):
         return cache[key]
 
     def _choose(self, facts: ClusterFacts) -> _Chosen:
-        selection = snapshot_guests.meant(facts, self.guests, self.on)
+        selection = meant(facts, self.guests, self.on)
         candidates = ((guest, tuple(self.names(facts, guest))) for guest in (*selection.guests, *selection.templates))
         affected = sorted(((guest, names) for guest, names in candidates if names), key=lambda pair: pair[0].vmid)
         lost = lost_disks.guests_without_disks(facts) if affected else {}

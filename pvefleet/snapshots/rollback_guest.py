@@ -43,10 +43,11 @@ from pvefleet.guests.guest_lanes import PROGRAMS, READS, TASK_SECONDS, PlacedGue
 from pvefleet.guests.guest_marks import WORDS
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.guest_storages import is_chain, volumes_of
+from pvefleet.guests.selection import only
 from pvefleet.guests.snapshot_disks import REPLICATION, datasets, jobs_of, lacking, pools, view
 from pvefleet.ha import ha_commands, ha_orders
 from pvefleet.ha.ha_commands import GivenUp
-from pvefleet.snapshots import snapshot_guests, volume_orphans
+from pvefleet.snapshots import volume_orphans
 from pvefleet.snapshots.checks import taken_at
 from pvefleet.snapshots.delete_snapshots import Going, JobToRun, deletions, going_of, job_to_run, replicate
 from pvefleet.snapshots.snapshot_removal import removal_findings, stuck_job
@@ -123,7 +124,7 @@ class RollbackGuest(Procedure[Premise]):
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         """Return the data that is lost and the guest's downtime."""
-        guest = snapshot_guests.only(facts, self.guest)
+        guest = only(facts, self.guest)
         snapshot, name = snapshot_called(guest, self.snapshot), premise.place.shown
         lines = [f"{name} loses all data written since {taken_at(snapshot) or f'snapshot {self.snapshot}'}"]
         if guest.state is not GuestState.STOPPED:
@@ -139,7 +140,7 @@ class RollbackGuest(Procedure[Premise]):
         return tuple(lines)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        guest = snapshot_guests.only(facts, self.guest)
+        guest = only(facts, self.guest)
         snapshot = snapshot_called(guest, self.snapshot)
         yield from rollback_findings(facts, guest, snapshot)
         if _wanted(facts, guest) is None:
@@ -148,7 +149,7 @@ class RollbackGuest(Procedure[Premise]):
         yield from removal_findings(facts, [(guest, in_the_way(facts, guest, snapshot).ours)])
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        guest = snapshot_guests.only(facts, self.guest)
+        guest = only(facts, self.guest)
         snapshot = snapshot_called(guest, self.snapshot)
         newer = in_the_way(facts, guest, snapshot)
         # If the HA state is unknown, a finding refuses the rollback.

@@ -11,8 +11,8 @@ from pvefleet.cluster.unread_sources import require_read
 from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.guests.selection import only
 from pvefleet.snapshots.report import SnapshotConfigReport
-from pvefleet.snapshots.snapshot_guests import only
 
 _OWN = re.compile(r"snaptime|parent|snapstate|vmstate|running(?:machine|cpu|-nets-host-mtu)|lock|digest|unused[0-9]+")
 """Options that belong only to a snapshot or only to the current state. A rollback does not restore them."""

@@ -22,11 +22,9 @@ from pvefleet.findings.snapshots import (
 from pvefleet.guests.guest_findings import of_machines, without_node
 from pvefleet.guests.guest_inventory import Guest, guest_inventory
 from pvefleet.guests.guest_storages import volumes_of
-from pvefleet.guests.selection import Meant, meant, only
+from pvefleet.guests.selection import Meant
 from pvefleet.guests.snapshot_disks import datasets, pools, view
 from pvefleet.snapshots.checks import taken_at
-
-__all__ = ["Meant", "meant", "only"]
 
 
 def held_back(_facts: ClusterFacts, *, why: str) -> Verdict:

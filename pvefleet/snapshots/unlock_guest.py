@@ -26,7 +26,7 @@ from pvefleet.guests import guest_marks
 from pvefleet.guests.guest_lanes import PROGRAMS, READS, PlacedGuest
 from pvefleet.guests.guest_locks import unlock
 from pvefleet.guests.guest_marks import WORDS
-from pvefleet.snapshots import snapshot_guests
+from pvefleet.guests.selection import only
 
 _UNFINISHED = {"create": "creation", "import": "import", "destroyed": "removal"}
 """Locks of guests that are not yet or no longer complete, each with the name of the interrupted operation."""
@@ -83,11 +83,11 @@ class UnlockGuest(Procedure[Premise]):
         return f"guest {self.guest} is not locked"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        guest = snapshot_guests.only(facts, self.guest)
+        guest = only(facts, self.guest)
         yield from unlock_findings(facts, node=guest.node, vmid=guest.vmid)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        guest = snapshot_guests.only(facts, self.guest)
+        guest = only(facts, self.guest)
         current = guest_marks.marked(facts, node=guest.node, vmid=guest.vmid)
         if current is None or current.conf is None:
             raise Refused(f"the configuration of guest {guest.vmid} could not be read on {guest.node}")
