@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import logging
+import os
 import re
 import socket
 import subprocess
@@ -23,6 +24,7 @@ from pvefleet.fleet.local import LocalNode
 from tests.fleet.conftest import Site
 from tests.support.scenarios.fleet_bmc import Machine
 from tests.support.tls import write_self_signed
+from tests.support.waiting import HANGS
 
 pytestmark = pytest.mark.clocked
 
@@ -185,3 +187,39 @@ LocalNode("pve01").run(("true",), timeout=10)
     result = subprocess.run((sys.executable, "-c", program), cwd=ROOT, capture_output=True, text=True, check=True)
     assert result.stdout == ""
     assert re.fullmatch(r"debug [\d:.]{12} pve01: run true \S+ -> exit 0 \(\S+ s\)\n", result.stderr)
+
+
+def stderr_of(site: Site, program: str, *arguments: str) -> list[str]:
+    """Run a command line against one SSH server, and return the lines of its standard error."""
+    hosts = site.folder / "hosts.toml"
+    hosts.write_text(f'[clusters.lab.nodes.pve01]\naddress = "{site.server().endpoint}"\nidentity = "id"\n')
+    environment = os.environ | {"PVEFLEET_HOSTS": str(hosts), "PVEFLEET_STATE": str(site.folder / "state")}
+    start = (sys.executable, "-m", program) if program == "pvefleet" else (Path(sys.executable).with_name(program),)
+    result = subprocess.run(
+        (*start, *arguments), cwd=ROOT, env=environment, capture_output=True, text=True, timeout=HANGS, check=False
+    )
+    assert (result.returncode, result.stdout) == (0, "pve01  hello\n"), result.stderr
+    return result.stderr.splitlines()
+
+
+@pytest.mark.parametrize(
+    ("program", "arguments"),
+    [
+        ("pvefleet", "-d cluster.exec pve01"),
+        ("pvefleet", "cluster.exec pve01 --debug"),
+        ("fab", "cluster.exec pve01 -d"),
+    ],
+)
+def test_the_option_prints_only_our_records(site: Site, program: str, arguments: str) -> None:
+    printed = stderr_of(site, program, *arguments.split(), "--", "echo hello")
+    assert [line.split()[2:4] for line in printed] == [["pve01:", "connect"], ["pve01:", "find"], ["pve01:", "run"]]
+
+
+def test_stock_fabric_logs_nothing_of_its_own_after_loading_the_tasks(site: Site) -> None:
+    printed = stderr_of(site, "fab", "-d", "cluster.exec", "pve01", "--", "echo hello")
+    assert [line.startswith("debug ") for line in printed[-4:]] == [False, True, True, True]
+    assert not any(line.startswith(("paramiko", "invoke.executor", "invoke.parser")) for line in printed)
+
+
+def test_nothing_is_printed_without_the_option(site: Site) -> None:
+    assert stderr_of(site, "pvefleet", "cluster.exec", "pve01", "--", "echo hello") == []
