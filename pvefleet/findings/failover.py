@@ -111,7 +111,7 @@ WRITES_NOBODY_ELSE_HAS = Kind(
     "To discard the data, add --accept FOV-W-0020:{subject}='why'. To keep the data, rename the old disks first: "
     "`pvefleet guest.salvage --node {node} --guests {subject}`",
     acceptable=True,
-    singly=True,
+    per_subject=True,
 )
 
 COPY_AFTER_LOSS = Kind(

@@ -44,7 +44,7 @@ RUN_TAKES_DATA_AWAY = Kind(
     "To discard the data, add --accept JOB-E-0005:{subject}='why'. To keep it, salvage it first: "
     "`pvefleet guest.salvage --node {node} --guests {guest}`",
     acceptable=True,
-    singly=True,
+    per_subject=True,
 )
 
 COPY_MAY_NOT_WORK = Kind(

@@ -36,11 +36,11 @@ class Kind(str):
     singly: bool
 
     def __new__(
-        cls, code: str, name: str, meaning: str, fix: str, *, acceptable: bool = False, singly: bool = False
+        cls, code: str, name: str, meaning: str, fix: str, *, acceptable: bool = False, per_subject: bool = False
     ) -> Kind:
         """Return the kind with this code."""
         kind = super().__new__(cls, code)
-        kind.name, kind.meaning, kind.fix, kind.acceptable, kind.singly = name, meaning, fix, acceptable, singly
+        kind.name, kind.meaning, kind.fix, kind.acceptable, kind.singly = name, meaning, fix, acceptable, per_subject
         return kind
 
     @property
