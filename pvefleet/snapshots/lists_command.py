@@ -5,14 +5,11 @@ from __future__ import annotations
 from pvefleet.cluster.outside import with_the_clusters_disks
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.guests.list_command import list_guests, read_for_selector
+from pvefleet.guests.list_command import read_for_selector
 from pvefleet.guests.selector import parse
-from pvefleet.replication.status_command import list_copies
 from pvefleet.snapshots.checks import snapshot_list
 from pvefleet.snapshots.orphans import orphans
 from pvefleet.snapshots.report import OrphansReport, SnapshotListReport
-
-__all__ = ["list_copies", "list_guests", "list_orphans", "list_snapshots"]
 
 
 def list_snapshots(fleet: Fleet, text: str) -> SnapshotListReport:
