@@ -56,7 +56,7 @@ def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, 
     for_safety += procedure.safety_depends_on
     unread = partial(plan_findings, facts, required=procedure.depends_on, for_safety=for_safety)
     try:
-        own = tuple(procedure.findings(facts))
+        own_findings = tuple(procedure.findings(facts))
     except (Refused, UsageError) as error:
         # An error such as "no such guest" proves nothing while the list of guests is unread.
         if blocking := next((finding for finding in unread(()) if finding.code in _UNREAD), None):
@@ -64,9 +64,9 @@ def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, 
                 f"refused, no changes were made: {blocking.message}", hint=f"{PROGRAM} cluster.check"
             ) from error
         raise
-    found = tuple(unread(own))
+    found = tuple(unread(own_findings))
     blocking_findings = [finding for finding in found if finding.code in _UNREAD]
-    return (*blocking_findings, *own, *(finding for finding in found if finding.code not in _UNREAD))
+    return (*blocking_findings, *own_findings, *(finding for finding in found if finding.code not in _UNREAD))
 
 
 def plan_calmly(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept], looks: Looks) -> Planned:

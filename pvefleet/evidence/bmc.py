@@ -1,4 +1,4 @@
-"""Opening a node's BMC as hosts.toml describes it: where its password comes from, and who is asked for it."""
+"""Open a node's BMC as configured in hosts.toml, and fetch its password from the configured source."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 
 _COMMAND_SECONDS = 60.0
-"""A program that prints a password may have to ask for one itself."""
+"""The timeout of a password command, which may itself have to prompt for a passphrase."""
 
 
 def bmc_of(fleet: Fleet, entry: NodeEntry) -> Bmc | None:
-    """Return the BMC of a node; None where hosts.toml has none. Nothing is connected, and no password fetched, yet."""
+    """Return a node's BMC, or None if hosts.toml has none. The connection and the password are obtained lazily."""
     if entry.bmc is None:
         return None
     from pvefleet.fleet.bmc import open_bmc
@@ -33,7 +33,7 @@ def bmc_of(fleet: Fleet, entry: NodeEntry) -> Bmc | None:
 
 
 def known_bmc(fleet: Fleet, entry: NodeEntry) -> Bmc:
-    """Return the BMC of a node; raise UsageError where hosts.toml has none."""
+    """Return a node's BMC. Raise UsageError if hosts.toml has none."""
     if (bmc := bmc_of(fleet, entry)) is not None:
         return bmc
     hint = f"add a [clusters.{entry.cluster}.nodes.{entry.name}.bmc] table with type, address, user and password"
@@ -41,26 +41,26 @@ def known_bmc(fleet: Fleet, entry: NodeEntry) -> Bmc:
 
 
 def fetch_password(node: str, source: PasswordSource, environment: Environment) -> str:
-    """Return the password of a node's BMC from where hosts.toml says."""
-    whose = f"the BMC password of {node}"
+    """Return the password of a node's BMC from the source that hosts.toml names."""
+    description = f"the BMC password of {node}"
     if source.kind == "env":
-        given = environment.variables.get(source.value[0], "")
-        if not given:
-            raise UsageError(f"cannot read {whose}: environment variable {source.value[0]} is not set")
-        return given
+        password = environment.variables.get(source.value[0], "")
+        if not password:
+            raise UsageError(f"cannot read {description}: environment variable {source.value[0]} is not set")
+        return password
     if source.kind == "file":
-        return _from_file(whose, Path(source.value[0]))
+        return _from_file(description, Path(source.value[0]))
     if source.kind == "command":
-        return _from_command(whose, source.value, environment)
+        return _from_command(description, source.value, environment)
     if not environment.interactive:
         hint = "set another source in hosts.toml: password = { env = ... }, { file = ... } or { command = [...] }"
-        raise UsageError(f"cannot prompt for {whose}: there is no terminal", hint=hint)
+        raise UsageError(f"cannot prompt for {description}: there is no terminal", hint=hint)
     return _typed(node)
 
 
 @cache
 def _typed(node: str) -> str:
-    """Ask on the terminal, once for all that a command does."""
+    """Prompt for a BMC password, at most once per node and command."""
     from pvefleet.views.prompt import ask_secret
 
     return ask_secret(f"BMC password for {node}: ")
@@ -88,8 +88,8 @@ def _from_command(whose: str, argv: tuple[str, ...], environment: Environment) -
         raise UsageError(f"cannot read {whose}: {argv[0]} did not finish") from error
     line = result.text.partition("\n")[0].rstrip("\r")
     if result.exit != 0 or not line:
-        # Its standard output is not repeated: it may hold the password.
-        why = result.error_text.strip().splitlines()
+        # Do not quote the standard output, which may contain the password.
+        error_lines = result.error_text.strip().splitlines()
         problem = f"exited with code {result.exit}" if result.exit else "printed no password"
-        raise UsageError(f"cannot read {whose}: {argv[0]} {problem}" + (f": {why[-1]}" if why else ""))
+        raise UsageError(f"cannot read {whose}: {argv[0]} {problem}" + (f": {error_lines[-1]}" if error_lines else ""))
     return line

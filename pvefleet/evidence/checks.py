@@ -1,6 +1,6 @@
-"""Is a node proven down? The ladder of evidence, as a pure function of what was looked at.
+"""Decide whether a node is confirmed down. The evidence level is a pure function of the probe results.
 
-Every rung is reached by looks that say something, never by the lack of one: dropping any of them can only lower the
+Every level requires positive results and is never reached by a missing probe. Dropping a result can only lower the
 level, and a sign of life outweighs everything else.
 """
 
@@ -15,10 +15,10 @@ from pvefleet.core.node_name import same_host
 from pvefleet.findings.evidence import EVIDENCE_TOO_WEAK, OFF_BUT_ALIVE, SIGN_OF_LIFE, SILENCE_UNPROVEN
 
 WATCHDOG_SECONDS = 180.0
-"""A node with an armed watchdog resets itself 60 to 70 s after it lost quorum; thrice that is asked for."""
+"""A node with an armed watchdog resets itself 60 to 70 s after losing quorum. Three times as long is required."""
 
 BMC_APART = 2.0
-"""Two readings of a BMC closer together than this, in seconds, are one."""
+"""Two BMC readings count as separate only if they are at least this many seconds apart."""
 
 VANTAGES = 2
 _WITHOUT_BMC = (
@@ -26,13 +26,13 @@ _WITHOUT_BMC = (
     "requires this, or check the evidence with your statement: `pvefleet node.evidence {subject} --confirm "
     "'{subject} is off' --reason 'how you verified it'`"
 )
-"""What there is to do about evidence that is too weak where no BMC is needed."""
+"""The fix for insufficient evidence if the policy does not require a BMC."""
 _BMC_SILENT = (
     "No BMC has confirmed the power-off; the BMC itself may have lost power. Verify on site that {subject} is powered "
     "off, and set evidence = 'E3' in the cluster's policy in hosts.toml. Then state it: `pvefleet node.evidence "
     "{subject} --confirm '{subject} is off' --reason 'how you verified it'`"
 )
-"""The same where a BMC is asked for that has nothing to say."""
+"""The fix for insufficient evidence if a BMC is required but has not reported "off"."""
 _LOOK_AGAIN = "The BMC has reported power off only once. Check again: `pvefleet node.evidence {subject}`"
 _MORE_EYES = (
     "Find out which nodes are reachable and can probe {subject}: `pvefleet cluster.nodes`. Then check again: "
@@ -46,45 +46,47 @@ LEVEL_NAMES = {
     Level.E4: "BMC reports power off",
 }
 LOWEST_MINIMUM = Level.E2
-"""E1 alone never suffices: a node that is only cut off is silent too."""
+"""E1 alone is never enough, because an isolated node is unresponsive too."""
 
 
 def default_minimum(*, has_bmc: bool) -> Level:
-    """Return the level that is asked for where the policy names none: what the strongest means at hand can prove."""
+    """Return the required level if the policy sets none: the highest level that the available means can reach."""
     return Level.E4 if has_bmc else Level.E3
 
 
 def sentence(node: str) -> str:
-    """Return the text that an operator has to type to state that *node* is off."""
+    """Return the text that an operator must type to state that *node* is off."""
     return f"{node} is off"
 
 
 def judge(evidence: Evidence, minimum: Level) -> Proof:
-    """Return what *evidence* proves, with a finding where that is less than *minimum*.
+    """Return the level that *evidence* reaches, with a finding if that is below *minimum*.
 
-    A look that is missing in it was not made. E1 and below are taken as E2: silence alone never suffices. A sign of
-    life makes every level fail.
+    A probe that is missing from *evidence* counts as not run. A *minimum* below E2 is raised to E2, because silence
+    alone is never enough. A sign of life fails every level.
     """
     minimum = max(minimum, LOWEST_MINIMUM, key=lambda level: level.rank)
     signs = signs_of_life(evidence)
     silent = _silence(evidence)
     candidates = (silent, _watchdog(evidence), _word(evidence), _power(evidence))
-    rungs = tuple(_under(rung, signs, silent) for rung in candidates)
-    level = max((rung.level for rung in rungs if rung.holds), key=lambda one: one.rank, default=Level.E0)
+    levels = tuple(_under(candidate, signs, silent) for candidate in candidates)
+    level = max(
+        (result.level for result in levels if result.holds), key=lambda candidate: candidate.rank, default=Level.E0
+    )
     suffices = level.rank >= minimum.rank
     found = () if suffices else tuple(_findings(evidence, signs, silent, level, minimum))
-    return Proof(evidence.node, bool(signs), level, minimum, suffices, rungs, found)
+    return Proof(evidence.node, bool(signs), level, minimum, suffices, levels, found)
 
 
 def signs_of_life(evidence: Evidence) -> tuple[str, ...]:
     """Return every sign of life in *evidence*, one line each."""
-    alive = [look for look in evidence.looks if look.sign is Sign.ALIVE]
-    looks = [f"{look.vantage}: {_what(look.way, look.place)}: {look.why}" for look in alive]
-    return (*looks, *(f"BMC: {reading.why}" for reading in evidence.power if reading.power is Power.ON))
+    alive = [probe for probe in evidence.looks if probe.sign is Sign.ALIVE]
+    lines = [f"{probe.vantage}: {_what(probe.way, probe.place)}: {probe.why}" for probe in alive]
+    return (*lines, *(f"BMC: {reading.why}" for reading in evidence.power if reading.power is Power.ON))
 
 
 def _under(rung: Rung, signs: tuple[str, ...], silent: Rung) -> Rung:
-    """Return *rung* as it stands with the rungs below it: life fails them all, and all rest on silence."""
+    """Apply the conditions that all levels share: there is no sign of life, and the node is confirmed silent."""
     if signs:
         return Rung(rung.level, False, "the node shows a sign of life", signs)
     if rung.holds and not silent.holds:
@@ -95,10 +97,10 @@ def _under(rung: Rung, signs: tuple[str, ...], silent: Rung) -> Rung:
 def _silence(evidence: Evidence) -> Rung:
     silent, lines = [], []
     for vantage in evidence.vantages:
-        lacks = tuple(_lacks(evidence, vantage))
-        if not lacks:
+        gaps = tuple(_lacks(evidence, vantage))
+        if not gaps:
             silent.append(vantage.name)
-        lines += [f"{vantage.name}: {lack}" for lack in lacks]
+        lines += [f"{vantage.name}: {gap}" for gap in gaps]
     if len(set(silent)) >= VANTAGES:
         return Rung(Level.E1, True, f"no response to any probe from {' and '.join(silent)}", tuple(lines))
     if evidence.survivor in silent:
@@ -114,16 +116,18 @@ def _lacks(evidence: Evidence, vantage: Vantage) -> Iterator[str]:
         yield vantage.deaf
     if not vantage.paths:
         yield "no probes were run"
-    for way, place in vantage.paths:
-        looks = [one for one in evidence.looks if (one.vantage, one.way, one.place) == (vantage.name, way, place)]
-        if not looks:
-            yield f"{_what(way, place)}: not probed"
-        yield from (f"{_what(way, place)}: {one.why}" for one in looks if one.sign is not Sign.SILENT)
+    for kind, place in vantage.paths:
+        probes = [
+            probe for probe in evidence.looks if (probe.vantage, probe.way, probe.place) == (vantage.name, kind, place)
+        ]
+        if not probes:
+            yield f"{_what(kind, place)}: not probed"
+        yield from (f"{_what(kind, place)}: {probe.why}" for probe in probes if probe.sign is not Sign.SILENT)
 
 
 def _watchdog(evidence: Evidence) -> Rung:
     if evidence.survivor:
-        # Only who looks at the machine itself, or its BMC, tells a dead node from our own cable.
+        # Only an inspection of the server or its BMC can distinguish a dead node from this node's own broken cable.
         return Rung(Level.E2, False, f"{evidence.survivor} itself may be the isolated node")
     verdicts = [(fencing, tuple(_doubts(fencing))) for fencing in evidence.fencing]
     for fencing, doubts in verdicts:
@@ -136,7 +140,7 @@ def _watchdog(evidence: Evidence) -> Rung:
 
 
 def _doubts(fencing: Fencing) -> Iterator[str]:
-    """Yield why the watchdog is not known to have fired, by one peer's view."""
+    """Yield why one peer's view does not prove that the watchdog has fired."""
     if fencing.state is None or fencing.mode is None:
         yield "the last LRM state of the node is unknown"
     elif fencing.state != "active" or fencing.mode != "active":
@@ -157,14 +161,14 @@ def _doubts(fencing: Fencing) -> Iterator[str]:
 
 
 def _word(evidence: Evidence) -> Rung:
-    word, wanted = evidence.word, sentence(evidence.node)
-    if word is None:
+    statement, wanted = evidence.word, sentence(evidence.node)
+    if statement is None:
         return Rung(Level.E3, False, f"no operator has stated that {wanted}")
-    if word.text != wanted:
-        return Rung(Level.E3, False, f"the operator statement must be {wanted!r}, not {word.text!r}")
-    if not word.reason.strip():
+    if statement.text != wanted:
+        return Rung(Level.E3, False, f"the operator statement must be {wanted!r}, not {statement.text!r}")
+    if not statement.reason.strip():
         return Rung(Level.E3, False, "the operator statement does not say how the power-off was verified")
-    return Rung(Level.E3, True, f"the operator stated that {wanted} (reason: {word.reason.strip()})")
+    return Rung(Level.E3, True, f"the operator stated that {wanted} (reason: {statement.reason.strip()})")
 
 
 def _power(evidence: Evidence) -> Rung:
@@ -193,7 +197,9 @@ def _findings(
         message = f"cannot confirm that {node} is unresponsive: {silent.why}"
         yield SILENCE_UNPROVEN.finding(node, message, silent.lines, fix=_MORE_EYES)
         return
-    lines = [f"{rung.level.value}: {rung.why}" for rung in (_watchdog(evidence), _word(evidence), _power(evidence))]
+    lines = [
+        f"{result.level.value}: {result.why}" for result in (_watchdog(evidence), _word(evidence), _power(evidence))
+    ]
     message = (
         f"{node} is not confirmed down: evidence level is {level.value} ({LEVEL_NAMES[level]}), "
         f"but {minimum.value} ({LEVEL_NAMES[minimum]}) is required"
@@ -202,7 +208,7 @@ def _findings(
 
 
 def _stronger(evidence: Evidence, minimum: Level) -> str:
-    """Return what to do for more evidence about a node that is silent."""
+    """Return the fix that yields stronger evidence for a silent node."""
     if any(reading.power is Power.OFF for reading in evidence.power):
         return _LOOK_AGAIN
     return _BMC_SILENT if minimum is Level.E4 else _WITHOUT_BMC
@@ -218,7 +224,7 @@ def _what(way: Way, place: str) -> str:
 
 
 def trusted(reading: PowerReading, pve_name: str) -> PowerReading:
-    """Return *reading*, with its power unknown where the BMC says that it belongs to a machine of another name."""
+    """Return *reading*, with the power state unknown if the BMC reports that it belongs to another server."""
     if not is_foreign(reading, pve_name):
         return reading
     assert reading.machine is not None
@@ -227,6 +233,6 @@ def trusted(reading: PowerReading, pve_name: str) -> PowerReading:
 
 
 def is_foreign(reading: PowerReading, pve_name: str) -> bool:
-    """Does the BMC say that it belongs to a machine of another name than *pve_name*?"""
+    """Check whether the BMC reports a host name other than *pve_name*."""
     name = reading.machine.host_name if reading.machine else ""
     return bool(name) and not same_host(name, pve_name)

@@ -1,4 +1,4 @@
-"""Looking for a node that may be down: where, and what one round of probes from one vantage point brought."""
+"""The targets and results of probing a node that may be down. A vantage point is a host that sends such probes."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from pvefleet.facts.observation import Seen
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """An address at which a node may answer.
+    """An address at which a node may respond.
 
-    With *needed* it has to be silent there; else it is only one place more where a sign of life would count.
+    With *needed*, the node counts as down only if it is silent there. Otherwise only a sign of life there counts.
     """
 
     endpoint: Endpoint
@@ -24,14 +24,14 @@ class Place:
 
     @property
     def paths(self) -> tuple[tuple[Way, str], ...]:
-        """What is tried there, as way and place. Behind a forwarder a ping would only reach the forwarder."""
+        """The probes for this address, as kind and target. A ping would reach only a forwarder, not its target."""
         tcp = (Way.TCP, str(self.endpoint))
         return (tcp,) if self.endpoint.is_loopback else (tcp, (Way.PING, self.endpoint.host))
 
 
 @dataclass(frozen=True, slots=True)
 class Suspect:
-    """A node that is looked for. *from_here* is empty where a gateway stands between."""
+    """A node that may be down, with the addresses to probe. *from_here* is empty if the node is behind a gateway."""
 
     name: str
     pve_name: str
@@ -41,7 +41,7 @@ class Suspect:
 
 @dataclass(frozen=True, slots=True)
 class Probed:
-    """What one round of probes from one vantage point brought for one suspect; *agent* is its ``lrm_status``."""
+    """The results of one round of probes of one suspect from one vantage point. *agent* is its ``lrm_status``."""
 
     looks: tuple[Look, ...]
     agent: Seen[LrmStatus] | None = None
@@ -49,12 +49,12 @@ class Probed:
 
 @dataclass(frozen=True, slots=True)
 class Sighting:
-    """What is known of a node by looking for it all the time.
+    """What continuous probing has found out about a node.
 
     Attributes:
-        probed: what the last look from each vantage point brought. One whose look failed is missing.
-        signs: every sign of life that any look has seen, however long ago.
-        power: what its BMC said: the last two answers, and that it had power at any time before.
+        probed: the latest round from each vantage point. A vantage point whose round failed is missing.
+        signs: every sign of life from any round, however old.
+        power: the BMC's last two readings, and any earlier reading of "on".
     """
 
     probed: Mapping[str, Probed]

@@ -1,4 +1,4 @@
-"""From what was read to evidence: who could look, what each of them saw, and what is known of the watchdog."""
+"""Build the evidence for a node from facts and probes: the vantage points, their results, and the watchdog state."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ _SSH_PORT = 22
 _CONNECTED = "connected"
 _MEMBER = ((Way.MEMBER, ""),)
 _DEVICE = -1
-"""The QDevice among those who vote: no node has this id."""
+"""A pseudo node id for the QDevice among the voters."""
 
 _MAJORITY = frozenset({"Quorate", "Qdevice", "WaitForAll"})
-"""What votequorum may name among its flags where nothing less than a majority has quorum."""
+"""The votequorum flags under which quorum still requires a majority."""
 _LESS = ("two_node", "auto_tie_breaker", "last_man_standing", "allow_downscale")
-"""Options of corosync.conf by which less may have it."""
+"""The options of corosync.conf that allow quorum without a majority."""
 
 _GREETED = frozenset(
     {
@@ -38,22 +38,24 @@ _GREETED = frozenset(
         UnreachableReason.NOT_ROOT,
     }
 )
-"""An SSH server introduced itself under the node's address."""
+"""Login failures which show that an SSH server responded at the node's address."""
 
 _SILENT = frozenset({UnreachableReason.TIMEOUT, UnreachableReason.NO_ROUTE})
 
 
 def suspect(entry: NodeEntry, facts: ClusterFacts | None = None) -> Suspect:
-    """Return where *entry* has to be looked for: every address of hosts.toml, and its links by corosync.conf as well.
+    """Return the addresses at which to probe *entry*: all those in hosts.toml, and its links in corosync.conf.
 
-    From here its links are tried, too, but need not be silent: this machine may have no way into those networks.
-    Without *facts* only what hosts.toml says is known.
+    This host probes the links too, but their silence is not required, because it may have no route to those networks.
+    Without *facts*, only hosts.toml is used.
     """
     stated = tuple(dict.fromkeys((entry.endpoint, *entry.alternatives)))
     forwarded = any(endpoint.is_loopback for endpoint in stated)
     port = _SSH_PORT if forwarded else entry.endpoint.port
     peer = membership(facts).by_name(entry.name) if facts else None
-    addresses = dict.fromkeys([*(one for _, one in entry.links), *(one for _, one in (peer.addresses if peer else ()))])
+    addresses = dict.fromkeys(
+        [*(address for _, address in entry.links), *(address for _, address in (peer.addresses if peer else ()))]
+    )
     links = tuple(Endpoint(address, port) for address in addresses)
     direct = tuple(endpoint for endpoint in stated if not endpoint.is_loopback)
     from_here = [Place(endpoint) for endpoint in stated]
@@ -68,27 +70,27 @@ def suspect(entry: NodeEntry, facts: ClusterFacts | None = None) -> Suspect:
 
 
 def evidence(entry: NodeEntry, facts: ClusterFacts, seen: Sighting, word: OperatorStatement | None = None) -> Evidence:
-    """Return the evidence for one node, by *facts* with HA and EVIDENCE, and what looking for it has *seen*."""
-    known, probed = membership(facts), seen.probed
-    where = suspect(entry, facts)
+    """Return the evidence for one node, from *facts* with HA and EVIDENCE and from the probe results in *seen*."""
+    members, probed = membership(facts), seen.probed
+    target = suspect(entry, facts)
     peers = [node for node in facts.responding_nodes if node.name != entry.name]
-    looks = [*_login(entry, facts)]
+    probes = [*_login(entry, facts)]
     vantages = []
     if entry.gateway:
         vantages.append(_behind_gateway(entry, peers))
     elif HERE in probed:
-        vantages.append(_here(where, peers))
-        looks += probed[HERE].looks
+        vantages.append(_here(target, peers))
+        probes += probed[HERE].looks
     for peer in peers:
-        vantages.append(_from_peer(where, peer, peers, known))
-        looks += [*_corosync(entry, peer, known), *_pmxcfs(entry, peer)]
+        vantages.append(_from_peer(target, peer, peers, members))
+        probes += [*_corosync(entry, peer, members), *_pmxcfs(entry, peer)]
         if peer.name in probed:
-            looks += [*probed[peer.name].looks, *_agent(entry, peer, probed[peer.name])]
+            probes += [*probed[peer.name].looks, *_agent(entry, peer, probed[peer.name])]
     powerless = _powerless(entry, peers, facts)
     return Evidence(
         node=entry.name,
         vantages=tuple(vantages),
-        looks=tuple(dict.fromkeys((*looks, *seen.signs))),
+        looks=tuple(dict.fromkeys((*probes, *seen.signs))),
         fencing=tuple(_fencing(entry, peer, powerless) for peer in peers),
         power=tuple(trusted(reading, entry.pve_name) for reading in seen.power),
         word=word,
@@ -97,46 +99,50 @@ def evidence(entry: NodeEntry, facts: ClusterFacts, seen: Sighting, word: Operat
 
 
 def _survivor(facts: ClusterFacts) -> str:
-    """Return the node that we stand on, if its corosync has no other member and no other node's sshd has answered."""
+    """Return the local node if it is the only corosync member and no other node's sshd has responded; else empty."""
     here = next((node for node in facts.responding_nodes if node.via == LOCALLY), None)
     if here is None or here.quorum.value is None or len(here.quorum.value.members) > 1:
         return ""
     errors = [node.error for node in facts.nodes if node is not here]
-    mute = all(isinstance(one, Unreachable) and one.reason not in _GREETED | ACCEPTED for one in errors)
-    return here.name if mute else ""
+    all_silent = all(isinstance(error, Unreachable) and error.reason not in _GREETED | ACCEPTED for error in errors)
+    return here.name if all_silent else ""
 
 
 def _here(where: Suspect, peers: Sequence[NodeFacts]) -> Vantage:
     paths = tuple(path for place in where.from_here if place.needed for path in place.paths)
     if same := next((peer.name for peer in peers if peer.via == LOCALLY), ""):
         return Vantage(HERE, paths, f"same host as {same}, so it is counted only once")
-    heard = any(" via " not in peer.via for peer in peers)
-    return Vantage(HERE, paths, "" if heard else "reached no other node directly, so its probes do not count")
+    reached_peer = any(" via " not in peer.via for peer in peers)
+    return Vantage(HERE, paths, "" if reached_peer else "reached no other node directly, so its probes do not count")
 
 
 def _behind_gateway(entry: NodeEntry, peers: Sequence[NodeFacts]) -> Vantage:
-    """The gateway is the vantage point: it was asked to connect to every address of the node, and found nobody."""
-    heard = any(peer.via.endswith(f" via {entry.gateway}") for peer in peers)
-    deaf = "" if heard else "reached no other node either, so its probes do not count"
-    return Vantage(entry.gateway, ((Way.LOGIN, ""),), deaf)
+    """Return the gateway as a vantage point. It has tried to connect to every address of the node, without success."""
+    reached_peer = any(peer.via.endswith(f" via {entry.gateway}") for peer in peers)
+    unreliable_reason = "" if reached_peer else "reached no other node either, so its probes do not count"
+    return Vantage(entry.gateway, ((Way.LOGIN, ""),), unreliable_reason)
 
 
 def _from_peer(where: Suspect, peer: NodeFacts, peers: Sequence[NodeFacts], known: Membership) -> Vantage:
-    me = known.by_name(where.name)
-    links = tuple((Way.LINK, str(number)) for number, _ in (me.addresses if me else ()))
+    suspect_peer = known.by_name(where.name)
+    links = tuple((Way.LINK, str(number)) for number, _ in (suspect_peer.addresses if suspect_peer else ()))
     paths = (*_MEMBER, *links, *(path for place in where.from_peers for path in place.paths))
-    others = {one.nodeid for node in peers if node.name != peer.name and (one := known.by_name(node.name))}
+    others = {member.nodeid for node in peers if node.name != peer.name and (member := known.by_name(node.name))}
     status = peer.links.value
-    heard = status is not None and any(
-        one.nodeid in others and one.state == _CONNECTED for link in status.links for one in link.peers
+    has_link = status is not None and any(
+        link_peer.nodeid in others and link_peer.state == _CONNECTED
+        for link in status.links
+        for link_peer in link.peers
     )
-    deaf = "has no corosync link to any other node, so its probes do not count" if others and not heard else ""
-    return Vantage(peer.name, paths, deaf)
+    unreliable_reason = (
+        "has no corosync link to any other node, so its probes do not count" if others and not has_link else ""
+    )
+    return Vantage(peer.name, paths, unreliable_reason)
 
 
 def _login(entry: NodeEntry, facts: ClusterFacts) -> Iterator[Look]:
-    """Yield what became of the login that every command begins with."""
-    node = next((one for one in facts.nodes if one.name == entry.name), None)
+    """Yield the result of the SSH login with which every command starts."""
+    node = next((candidate for candidate in facts.nodes if candidate.name == entry.name), None)
     vantage = entry.gateway or HERE
     if node is None:
         return
@@ -154,27 +160,27 @@ def _login(entry: NodeEntry, facts: ClusterFacts) -> Iterator[Look]:
 
 
 def _corosync(entry: NodeEntry, peer: NodeFacts, known: Membership) -> Iterator[Look]:
-    """Yield what a peer's corosync says: membership, and every link to the node."""
-    me = known.by_name(entry.name)
-    if me is None:
+    """Yield what a peer's corosync reports about the node: its membership and each link."""
+    suspect_peer = known.by_name(entry.name)
+    if suspect_peer is None:
         yield Look(peer.name, Way.MEMBER, "", Sign.UNKNOWN, "not listed in corosync.conf")
         return
     quorum, links, reach = peer.quorum.value, peer.links.value, peer.reach.value if peer.reach else None
     if quorum is None:
         yield Look(peer.name, Way.MEMBER, "", Sign.UNKNOWN, f"{peer.quorum.source} could not be read")
     else:
-        member = any(one.nodeid == me.nodeid for one in quorum.members)
+        member = any(listed.nodeid == suspect_peer.nodeid for listed in quorum.members)
         sign, why = (Sign.ALIVE, "corosync member") if member else (Sign.SILENT, "not a corosync member")
         yield Look(peer.name, Way.MEMBER, "", sign, why)
     for link in links.links if links else ():
-        for one in link.peers:
-            if one.nodeid == me.nodeid:
-                sign = Sign.ALIVE if one.state == _CONNECTED else Sign.SILENT
-                yield Look(peer.name, Way.LINK, str(link.number), sign, one.state)
+        for link_peer in link.peers:
+            if link_peer.nodeid == suspect_peer.nodeid:
+                sign = Sign.ALIVE if link_peer.state == _CONNECTED else Sign.SILENT
+                yield Look(peer.name, Way.LINK, str(link.number), sign, link_peer.state)
     for other in reach.peers if reach else ():
-        for way in other.links:
-            if other.nodeid == me.nodeid and way.connected:
-                yield Look(peer.name, Way.LINK, str(way.number), Sign.ALIVE, f"connected to {way.target}")
+        for peer_link in other.links:
+            if other.nodeid == suspect_peer.nodeid and peer_link.connected:
+                yield Look(peer.name, Way.LINK, str(peer_link.number), Sign.ALIVE, f"connected to {peer_link.target}")
 
 
 def _pmxcfs(entry: NodeEntry, peer: NodeFacts) -> Iterator[Look]:
@@ -191,9 +197,9 @@ def _first_report(entry: NodeEntry, peer: NodeFacts) -> LrmStatus | None:
 
 
 def _agent(entry: NodeEntry, peer: NodeFacts, probed: Probed) -> Iterator[Look]:
-    """Yield whether the node's HA agent reported between two readings, whichever came first.
+    """Yield whether the node's LRM updated its status between two reads, in whichever order they were made.
 
-    Both times are by the node's own clock.
+    Both timestamps are by the node's own clock.
     """
     first = _first_report(entry, peer)
     second = probed.agent.value if probed.agent else None
@@ -218,42 +224,42 @@ def _fencing(entry: NodeEntry, peer: NodeFacts, powerless: float | None) -> Fenc
 
 
 def _powerless(entry: NodeEntry, peers: Sequence[NodeFacts], facts: ClusterFacts) -> float | None:
-    """Return for how many seconds the node cannot have had quorum; None where that is not known.
+    """Return the seconds for which the node cannot have had quorum, or None if that is unknown.
 
-    By the configured votes alone: expected votes that were lowered by hand would hide the other side's majority.
+    Only the configured votes are used, because lowered expected votes would hide a majority on the other side.
     """
-    record, known = conf_of_record(facts), membership(facts)
-    me = known.by_name(entry.name)
+    record, members = conf_of_record(facts), membership(facts)
+    suspect_peer = members.by_name(entry.name)
     device = record.conf.qdevice if record else None
-    if me is None or (device is not None and device.votes is None):
+    if suspect_peer is None or (device is not None and device.votes is None):
         return None
     if _less_suffices(peers, record):
         return 0.0
-    votes = {peer.nodeid: peer.votes for peer in known.peers}
+    votes = {peer.nodeid: peer.votes for peer in members.peers}
     if device is not None and device.votes:
         votes[_DEVICE] = device.votes
-    told = []
+    histories = []
     for peer in peers:
         formed = peer.formations.value if peer.formations else None
         if peer.machine.value and formed:
             if _has_device(peer, sum(votes.values())):
-                # Since when it votes for them is only known of the last membership: corosync names that one anew where
-                # quorum comes with the vote.
+                # The QDevice's vote can be dated only for the latest membership, which corosync logs again when that
+                # vote brings quorum.
                 formed = (*formed[:-1], replace(formed[-1], members=formed[-1].members | {_DEVICE}))
-            told.append((peer.machine.value.clock, formed))
-    return without_quorum(told, me.nodeid, votes) if told else None
+            histories.append((peer.machine.value.clock, formed))
+    return without_quorum(histories, suspect_peer.nodeid, votes) if histories else None
 
 
 def _less_suffices(peers: Sequence[NodeFacts], record: ConfFile | None) -> bool:
-    """May less than a majority have quorum, by what runs or by what a node that was started later has read?"""
+    """Check whether quorum is possible without a majority, by the running flags or by corosync.conf on disk."""
     options = record.conf.find("quorum") if record else None
-    written = options is not None and any((options.get(key) or "0") != "0" for key in _LESS)
-    return written or any(not _MAJORITY.issuperset(peer.quorum.value.flags) for peer in peers if peer.quorum.value)
+    configured = options is not None and any((options.get(key) or "0") != "0" for key in _LESS)
+    return configured or any(not _MAJORITY.issuperset(peer.quorum.value.flags) for peer in peers if peer.quorum.value)
 
 
 def _has_device(peer: NodeFacts, votes: int) -> bool:
-    """Does the QDevice vote for the peer's side, with nobody having lowered what is expected?"""
+    """Check that the QDevice votes for the peer's partition and that expected votes have not been lowered."""
     quorum = peer.quorum.value
     if quorum is None or quorum.expected_votes < votes:
         return False
-    return quorum.total_votes > sum(one.votes for one in quorum.members)
+    return quorum.total_votes > sum(member.votes for member in quorum.members)

@@ -1,7 +1,7 @@
-"""Until when may the guests of a node that is down have written? By that node's own clock, which dates its copies.
+"""Estimate when the guests of a failed node last wrote data, by that node's clock, which also dates its replicas.
 
-The others know when they lost it, and no more: one that was only cut off goes on working until somebody switches it
-off. Nor need its clock have been right, and a copy that looks too new would make the loss look too small.
+The other nodes know only when they lost contact; an isolated node keeps running until it is powered off. Its clock may
+also have been wrong, and a replica that looks too new would make the data loss look too small.
 """
 
 from __future__ import annotations
@@ -11,19 +11,19 @@ from dataclasses import dataclass
 from pvefleet.cluster.ha_view import HaView
 
 _ROUND = 10
-"""Seconds between two reports of a node's HA agent."""
+"""Seconds between two status updates of a node's LRM."""
 _REPORTS = 60
-"""An agent that had said nothing for so many seconds before its node was lost was off itself."""
+"""An LRM that had not updated its status for this many seconds before its node was lost was not running."""
 
 
 @dataclass(frozen=True, slots=True)
 class LastMoment:
-    """When a node's guests wrote for the last time, in seconds since the epoch by its own clock.
+    """Bounds on the last write of a node's guests, in Unix time by the node's own clock.
 
     Attributes:
-        alive: until then the node worked for certain.
-        gone: by then the others had lost it.
-        latest: until then they may have written, where the node was only cut off at first.
+        alive: the node was certainly running until this time.
+        gone: the other nodes had lost contact by this time.
+        latest: the guests may have written until this time, if the node was only isolated at first.
     """
 
     alive: int
@@ -34,19 +34,19 @@ class LastMoment:
 def last_moment(
     ha: HaView, node: str, *, missed: int, now: float, died: float | None, notice: float = 0.0
 ) -> LastMoment:
-    """Return it, by the node's last report as an HA agent: every node writes it with the time that it takes to be now.
+    """Return the bounds for *node*, using its last LRM status, which has a timestamp by the node's own clock.
 
     Args:
-        missed: since when the others miss it; 0: they do not.
-        now: the others' time.
-        died: when it went off, where an operator says so; None: nobody does.
-        notice: so many seconds it can take them to miss a node that has died.
+        missed: when the other nodes lost contact, or 0 if they have not.
+        now: the current time on the other nodes.
+        died: when the node went down according to the operator, or None if that was not stated.
+        notice: the maximum seconds that the other nodes need to notice a dead node.
     """
     gone = missed if died is None else max(missed, int(died))
     latest = max(gone, int(now)) if died is None else gone
-    reported = next((one.status.timestamp for one in ha.agents if one.name == node and one.status), None)
-    # A report from after the end is the work of a clock that is ahead, by so much at least.
+    reported = next((lrm.status.timestamp for lrm in ha.agents if lrm.name == node and lrm.status), None)
+    # A status dated after the loss of contact means that the node's clock was ahead by at least that much.
     ahead = reported + _ROUND - missed if reported is not None and reported > missed > 0 else 0
-    # Its own report is dated by the clock that dates its copies, and proves that it lived.
+    # The node's own status proves that it was alive, by the same clock that dates its replicas.
     alive = reported if reported is not None and reported > missed - _REPORTS else missed - int(notice)
     return LastMoment(alive, gone + ahead, latest + ahead)

@@ -1,10 +1,10 @@
-"""Looking for silent nodes all the time, as long as something rests on their silence.
+"""Probe unresponsive nodes continuously for as long as a change relies on their being down.
 
-A look takes seconds, because a node that lives may take so long to answer, and whoever waits for one then acts on what
-is as old as it took. So a new look begins every second, and a question is answered by those that have just ended: it
-rests on the same, and only the first one has to be waited for.
+A round of probes takes seconds, because a live node may need that long to respond, so its result is already that old
+when it arrives. A new round therefore starts every second, and a request is answered from the rounds that have just
+ended. That evidence is equally fresh, and only the first round has to be waited for.
 
-Once a node is taken for dead, whatever any look sees of it is told from then on, however silent it is later.
+Once a node is presumed dead, any sign of life is reported from then on, even if the node falls silent again.
 """
 
 from __future__ import annotations
@@ -35,43 +35,43 @@ if TYPE_CHECKING:
     from pvefleet.fleet.fleet import Fleet
 
 SERVES = 1.0
-"""Seconds for which a look that has ended is as good as one that ends now: until the next one does."""
+"""Seconds for which a finished round counts as current, which is until the next round ends."""
 BMC_SERVES = 3.0
-"""The same for the answer of a BMC, which is asked less often: no machine starts as fast."""
+"""Seconds for which a BMC reading counts as current. BMCs are queried less often; no server boots that fast."""
 _AT_ONCE = 4
-"""So many looks are under way at a vantage point: each takes three seconds, and the node's other sessions stay free."""
+"""The maximum number of concurrent rounds per vantage point. Each takes 3 s, and other SSH sessions must stay free."""
 
 Found = Mapping[str, Probed]
-"""What a look from one vantage point brings, by the name of who was looked for; empty where it failed."""
+"""The results of one round from one vantage point, by the suspect's name. Empty if the round failed."""
 
 
 @dataclass
 class _Memory:
-    """Signs of life of a node that is taken for dead."""
+    """The signs of life recorded for a node that is presumed dead."""
 
     signs: dict[Look, None] = field(default_factory=dict)
     reports: dict[str, Seen[LrmStatus]] = field(default_factory=dict)
-    """The first report of its HA agent that each vantage point has read: another one is a sign, too."""
+    """The first LRM status that each vantage point has read. A different status later is a sign of life too."""
     on: list[PowerReading] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
 class Monitored:
-    """A procedure that takes nodes for lost, and who has been looking for them since before it was made."""
+    """A procedure that presumes nodes dead, with the monitor that was already probing them when it was created."""
 
     procedure: Procedure[Any]
     monitor: LivenessMonitor
 
 
 class LivenessMonitor:
-    """Looks for nodes from this machine and from their peers, and asks their BMCs.
+    """Probes nodes from this host and from their peers, and queries their BMCs.
 
-    It ends by itself: no look begins once nobody has asked for a while, and each has limits of its own. Only where it
-    is told to :meth:`stay` it goes on.
+    The monitor stops by itself: no round starts after a period without requests, and each round has timeouts. Call
+    :meth:`stay` to keep it running.
 
     Args:
-        dead: the nodes that are taken for dead; any other one is as soon as it was found silent.
-        every: seconds from one look to the next, and for which one that has ended is as good as one that ends now.
+        dead: the nodes that are presumed dead. Any other node is presumed dead once it has been found silent.
+        every: seconds between two rounds, and for which a finished round counts as current.
     """
 
     def __init__(self, fleet: Fleet, dead: Iterable[str] = (), *, every: float = SERVES) -> None:
@@ -87,75 +87,79 @@ class LivenessMonitor:
         self._stays = False
 
     def begin(self, entries: Sequence[NodeEntry]) -> None:
-        """Begin to look for nodes while the cluster is still being read: from everybody else, where hosts.toml says."""
+        """Start probing while the cluster is still being polled: from all other nodes, at the hosts.toml addresses."""
         if not self._suspects:
             names = {entry.name for entry in entries}
             others = [node for node in self._fleet.nodes if node.name not in names]
-            # Those are being connected to right now: no more than that at the same time.
+            # These nodes are being connected to right now. Do not exceed the limit on parallel connections.
             self._seek(map(suspect, entries), others[: self._fleet.policy.parallel])
         self._wake(entries)
 
     def left(self, entries: Sequence[NodeEntry], facts: ClusterFacts) -> float:
-        """Return in how many seconds everybody can have looked for nodes once. Arguments as of :meth:`seen`."""
+        """Return the seconds until every vantage point can have finished one round. Arguments as for :meth:`seen`."""
         from pvefleet.evidence.probe import SILENCE
 
         self._go_by(entries, facts)
-        return max((one.left(SILENCE) for one in self._looks.values()), default=0.0)
+        return max((watch.left(SILENCE) for watch in self._looks.values()), default=0.0)
 
     def seen(self, entries: Sequence[NodeEntry], facts: ClusterFacts) -> dict[str, Sighting]:
-        """Return what is known of nodes, by their names. What nobody has looked at just now is waited for."""
+        """Return what is known about *entries*, by name. Wait for a new round if there is no current one."""
         self._go_by(entries, facts)
         now = self._clock()
-        looks = {name: partial(one.latest, since=now - self._every) for name, one in self._looks.items()}
+        probe_results = {name: partial(watch.latest, since=now - self._every) for name, watch in self._looks.items()}
         bmcs = {entry.name: self._bmcs[entry.name] for entry in entries if entry.name in self._bmcs}
-        power = {name: partial(one.latest, since=now - BMC_SERVES) for name, one in bmcs.items()}
-        for look in looks.values():
-            look(until=now + GIVEN_UP)
+        power = {name: partial(watch.latest, since=now - BMC_SERVES) for name, watch in bmcs.items()}
+        for wait_for_probe in probe_results.values():
+            wait_for_probe(until=now + GIVEN_UP)
         for reading in power.values():
             reading(until=now + GIVEN_UP)
-        # By the time that the slowest has answered, the others have looked again.
-        found = {name: one for name, latest in looks.items() for one in latest(until=now)}
+        # By the time the slowest vantage point has answered, the others have newer results.
+        found = {name: result for name, latest in probe_results.items() for result in latest(until=now)}
         readings = {name: latest(until=now) for name, latest in power.items()}
         return {entry.name: self._sighting(entry.name, found, readings.get(entry.name, ())) for entry in entries}
 
     def stay(self) -> None:
-        """Look on until it is stopped, asked or not: what is being done now may take longer than anybody waits."""
+        """Keep probing until :meth:`stop`, even without requests, because a step may outlast the idle timeout."""
         self._stays = True
-        for look in self._looks.values():
-            look.wake(for_good=True)
+        for watch in self._looks.values():
+            watch.wake(for_good=True)
         for reading in self._bmcs.values():
             reading.wake(for_good=True)
 
     def stop(self) -> None:
-        """Look no more."""
-        for look in self._looks.values():
-            look.stop()
+        """Stop probing."""
+        for watch in self._looks.values():
+            watch.stop()
         for reading in self._bmcs.values():
             reading.stop()
 
     def _sighting(self, name: str, found: Mapping[str, Found], power: Sequence[PowerReading]) -> Sighting:
-        """Return what is known of a node by the last looks and answers, and by all since it is taken for dead."""
-        probed = {vantage: one[name] for vantage, one in found.items() if name in one and vantage != name}
+        """Combine a node's latest results with every sign of life since the node was presumed dead."""
+        probed = {vantage: results[name] for vantage, results in found.items() if name in results and vantage != name}
         with self._noting:
             memory = self._dead.get(name)
             if memory is None:
-                silent = not any(look.sign is Sign.ALIVE for one in probed.values() for look in one.looks)
+                silent = not any(probe.sign is Sign.ALIVE for result in probed.values() for probe in result.looks)
                 if silent and not any(reading.power is Power.ON for reading in power):
                     self._dead[name] = _Memory()
                 return Sighting(probed, power=tuple(power))
             first = {
-                vantage: replace(one, agent=memory.reports.get(vantage, one.agent)) for vantage, one in probed.items()
+                vantage: replace(result, agent=memory.reports.get(vantage, result.agent))
+                for vantage, result in probed.items()
             }
             return Sighting(first, tuple(memory.signs), tuple(dict.fromkeys((*memory.on[:1], *power))))
 
     def _go_by(self, entries: Sequence[NodeEntry], facts: ClusterFacts) -> None:
-        """Look for nodes where the cluster says that they are to be found, from everybody that was read."""
-        read = {node.name for node in facts.responding_nodes}
-        self._seek((suspect(entry, facts) for entry in entries), [one for one in self._fleet.nodes if one.name in read])
+        """Probe *entries* at the addresses that the cluster knows, from every responding node."""
+        responding = {node.name for node in facts.responding_nodes}
+        self._seek(
+            (suspect(entry, facts) for entry in entries),
+            [node for node in self._fleet.nodes if node.name in responding],
+        )
         self._wake(entries)
 
     def _seek(self, suspects: Iterable[Suspect], peers: Sequence[Node]) -> None:
-        """Look for these, from here and from *peers*; what has looked for others says nothing of them."""
+        """Probe *suspects* from this host and from *peers*. Discard rounds that were for other suspects."""
         from pvefleet.evidence.probe import question
         from pvefleet.fleet.local import LocalNode
 
@@ -165,8 +169,8 @@ class LivenessMonitor:
             self._looks.pop(name).stop()
         self._suspects = wanted
         for name in [name for name in vantages if name not in self._looks]:
-            look = partial(self._look, vantages[name], question(wanted, peer=name != HERE))
-            self._looks[name] = Watch(look, clock=self._clock, every=self._every, at_once=_AT_ONCE)
+            probe = partial(self._look, vantages[name], question(wanted, peer=name != HERE))
+            self._looks[name] = Watch(probe, clock=self._clock, every=self._every, at_once=_AT_ONCE)
 
     def _wake(self, entries: Sequence[NodeEntry]) -> None:
         for entry in entries:
@@ -178,7 +182,7 @@ class LivenessMonitor:
             watch.wake(for_good=self._stays)
 
     def _look(self, node: Node, asked: ProbeScript) -> Found:
-        """Look once from one vantage point, and note what lives."""
+        """Run one round of probes from *node*, and record any sign of life."""
         from pvefleet.evidence.probe import ask
 
         try:
@@ -188,19 +192,19 @@ class LivenessMonitor:
         with self._noting:
             for name, probed in found.items():
                 if (memory := self._dead.get(name)) is not None and name != node.name:
-                    memory.signs |= dict.fromkeys(look for look in probed.looks if look.sign is Sign.ALIVE)
+                    memory.signs |= dict.fromkeys(probe for probe in probed.looks if probe.sign is Sign.ALIVE)
                     if probed.agent is not None and probed.agent.value is not None:
                         memory.reports.setdefault(node.name, probed.agent)
         return found
 
     def _ask(self, bmc: Bmc) -> PowerReading:
-        """Ask a BMC, long enough after the last time for both answers to count.
+        """Query a BMC, long enough after the previous query for both readings to count.
 
-        Where its password is not to be had it cannot be asked, which is no reason to look no further.
+        If the password is unavailable, the power state is unknown, and the other probes continue.
         """
-        before = self._said.get(bmc.node)
-        if before is not None:
-            power_off.let_pass(before, clock=self._clock, pause=self._fleet.environment.pause)
+        previous = self._said.get(bmc.node)
+        if previous is not None:
+            power_off.let_pass(previous, clock=self._clock, pause=self._fleet.environment.pause)
         try:
             reading = power_off.read(bmc, self._clock)
         except (UsageError, InventoryError) as error:

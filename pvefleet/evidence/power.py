@@ -1,6 +1,6 @@
-"""What became of a node's power, what speaks against cutting it, and the text that has to be typed for it.
+"""The report of ``node.power``, the pre-checks for a power-off, and its confirmation text.
 
-What speaks against switching it on is in :mod:`pvefleet.evidence.returning`.
+The pre-checks for a power-on are in :mod:`pvefleet.evidence.returning`.
 """
 
 from __future__ import annotations
@@ -27,35 +27,35 @@ from pvefleet.findings.evidence import (
 
 
 class PowerOutcome(StrEnum):
-    """What became of it."""
+    """The outcome of ``node.power``."""
 
     READ = "read"
-    """Only the state was asked for."""
+    """Only the power state was requested."""
     WOULD = "would"
-    """A plan: the power would be cut once the text is typed."""
+    """A plan: the node would be powered off after confirmation."""
     ALREADY = "already"
-    """It read off twice before anything was done."""
+    """The BMC reported "off" twice before anything was done."""
     OFF = "off"
-    """The power was cut, and read off twice after that."""
+    """The node was powered off, and the BMC then reported "off" twice."""
     STILL_ON = "still-on"
-    """The BMC took the order, and the machine still has power."""
+    """The BMC accepted the command, but the node is still on."""
     NOT_PROVEN = "not-proven"
-    """The order was given; what became of the power could not be read."""
+    """The command was sent, but the resulting power state could not be read."""
     WOULD_ON = "would-on"
-    """A plan: the node would be switched on once the text is typed."""
+    """A plan: the node would be powered on after confirmation."""
     WOULD_CYCLE = "would-cycle"
-    """A plan: the power would be cut once the text is typed, and the node switched on again."""
+    """A plan: the node would be powered off and on again after confirmation."""
     ALREADY_ON = "already-on"
-    """It had power before anything was done."""
+    """The node was on before anything was done."""
     ON = "on"
-    """It was switched on, and read on twice after that."""
+    """The node was powered on, and the BMC then reported "on" twice."""
     STILL_OFF = "still-off"
-    """The BMC took the order, and the machine still has no power."""
+    """The BMC accepted the command, but the node is still off."""
 
 
 @dataclass(frozen=True, slots=True)
 class PowerCut:
-    """What an order brought, and the readings after that; *note* is what went wrong with the order itself."""
+    """The outcome of a power command and the readings after it. *note* describes an error of the command itself."""
 
     outcome: PowerOutcome
     readings: tuple[PowerReading, ...]
@@ -67,19 +67,19 @@ class PowerReport:
     """The report of ``node.power``.
 
     Attributes:
-        cluster: its name.
+        cluster: the cluster's name.
         node: the node's name in hosts.toml.
-        pve_name: its name in the cluster.
-        bmc: protocol and address of its BMC.
-        member: who counts the node as a member of a cluster with quorum; empty where nobody does.
-        guests: its guests, by the cluster's list: ``100 (qemu)``.
-        confirmation: the text that has to be typed; empty where nothing would be done.
-        outcome: what became of it.
-        readings: what the BMC said, in order.
-        note: what else there is to say.
-        findings: what speaks against it.
-        refusals: those that stand in the way of switching it on, as ``CODE:SUBJECT``.
-        accepted: the risks that were taken for that.
+        pve_name: the node's name in the cluster.
+        bmc: the protocol and address of the BMC.
+        member: the quorate nodes that count this node as a member; empty if there are none.
+        guests: the node's guests according to the cluster's guest list, such as ``100 (qemu)``.
+        confirmation: the text that the operator must type; empty if there is nothing to do.
+        outcome: the result of the command.
+        readings: the BMC's readings, in order.
+        note: a further remark.
+        findings: the results of the pre-checks.
+        refusals: the findings that block a power-on, as ``CODE:SUBJECT``.
+        accepted: the risks that the operator has accepted for a power-on.
     """
 
     cluster: str
@@ -98,12 +98,12 @@ class PowerReport:
 
     @property
     def power(self) -> Power:
-        """What the BMC said last."""
+        """The BMC's latest reading."""
         return self.readings[-1].power
 
     @property
     def exit_code(self) -> ExitCode:
-        """0 known, done or would run; 3 refused; 13 the state was not understood; 21 not obeyed; 22 not proven."""
+        """0 read, done or planned; 3 refused; 13 unparsable state; 21 the command had no effect; 22 outcome unknown."""
         codes = {
             PowerOutcome.STILL_ON: ExitCode.NEEDS_HANDS,
             PowerOutcome.STILL_OFF: ExitCode.NEEDS_HANDS,
@@ -111,26 +111,26 @@ class PowerReport:
         }
         if self.outcome in codes:
             return codes[self.outcome]
-        if self.refusals or any(not one.acceptable for one in self.findings):
+        if self.refusals or any(not finding.acceptable for finding in self.findings):
             return ExitCode.REFUSED
         unread = self.outcome is PowerOutcome.READ and self.power is Power.UNKNOWN
         return ExitCode.NOT_UNDERSTOOD if unread else ExitCode.OK
 
 
 def quorate_viewers(facts: ClusterFacts, entry: NodeEntry) -> tuple[str, ...]:
-    """Return the nodes with quorum, itself included, that count *entry* as a member."""
-    known = membership(facts)
-    peer = known.by_name(entry.name)
+    """Return the quorate nodes that count *entry* as a member, which may include *entry* itself."""
+    members = membership(facts)
+    peer = members.by_name(entry.name)
     return tuple(
         viewer
-        for part in known.partitions
+        for part in members.partitions
         if part.quorate and peer is not None and peer.nodeid in part.members
         for viewer in part.viewers
     )
 
 
 def guests_of(facts: ClusterFacts, entry: NodeEntry) -> tuple[str, ...]:
-    """Return the guests that the cluster's list has on *entry*."""
+    """Return the guests that the cluster's guest list assigns to *entry*."""
     for node in facts.responding_nodes:
         owned = node.guests_owned.value
         if owned is not None:
@@ -139,7 +139,7 @@ def guests_of(facts: ClusterFacts, entry: NodeEntry) -> tuple[str, ...]:
 
 
 def quorum_needs(facts: ClusterFacts, entry: NodeEntry) -> str:
-    """Return why the others would have no quorum without *entry*; empty where they keep it, or have none now."""
+    """Return why the other nodes would lose quorum without *entry*. Empty if they keep it or have none now."""
     if not quorate_viewers(facts, entry):
         return ""
     verdict = votes.may_stop(facts, node=entry.name)
@@ -147,9 +147,9 @@ def quorum_needs(facts: ClusterFacts, entry: NodeEntry) -> str:
 
 
 def confirmation(entry: NodeEntry, viewers: tuple[str, ...], needed: str = "") -> str:
-    """Return the text to type: the node's name, and more where it lives and has quorum, or where the others need it.
+    """Return the confirmation text: the node's name, or more if the node is a quorate member or needed for quorum.
 
-    A script that cuts the power of dead nodes then fails on a living one.
+    A script that powers off dead nodes therefore fails on a live node.
     """
     if needed:
         return f"kill {entry.name} and quorum"
@@ -159,7 +159,7 @@ def confirmation(entry: NodeEntry, viewers: tuple[str, ...], needed: str = "") -
 def findings(
     entry: NodeEntry, reading: PowerReading, viewers: tuple[str, ...], *, needed: str = "", run: str = ""
 ) -> Iterator[Finding]:
-    """Yield what speaks against cutting the power of *entry*; *run* is the one that holds its lease, or empty."""
+    """Yield the findings against powering off *entry*. *run* is the run that holds its lease, or empty."""
     if is_foreign(reading, entry.pve_name) and reading.machine is not None:
         name = reading.machine.host_name
         message = f"the BMC configured for {entry.name} reports that it belongs to {name}"

@@ -1,4 +1,4 @@
-"""What is done to a node's power stands in the other nodes' journals: it has no run, and so no journal of its own."""
+"""Log power actions in the system journals of the other nodes, because ``node.power`` has no run journal."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ _SECONDS = 5.0
 
 
 def leave_note(fleet: Fleet, facts: ClusterFacts, node: str, text: str) -> None:
-    """Write a line on every node that was read but *node* itself, on this machine where there is none.
+    """Log *text* on every responding node except *node*, or on this host if there is no such node.
 
-    One that takes none holds nothing up.
+    A failure to log is ignored.
     """
-    who = f"{fleet.environment.user()}@{fleet.environment.hostname()}"
-    argv = ("logger", "-t", "pvefleet", "--", f"{text} (node.power, {who})")
-    read = {one.name for one in facts.responding_nodes} - {node}
+    operator = f"{fleet.environment.user()}@{fleet.environment.hostname()}"
+    argv = ("logger", "-t", "pvefleet", "--", f"{text} (node.power, {operator})")
+    peers = {peer.name for peer in facts.responding_nodes} - {node}
 
     def log(other: Node) -> None:
         other.run(argv, timeout=_SECONDS)
 
-    if read:
-        fleet.fan_out(log, nodes=[one for one in fleet.nodes if one.name in read], seconds=_SECONDS)
+    if peers:
+        fleet.fan_out(log, nodes=[peer for peer in fleet.nodes if peer.name in peers], seconds=_SECONDS)
         return
     from pvefleet.fleet.local import LocalNode
 

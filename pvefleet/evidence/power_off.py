@@ -1,7 +1,7 @@
-"""Cutting a node's power by its BMC, and proving it: the machine has to read off twice, some seconds apart.
+"""Power off a node through its BMC, and verify it: the BMC must report "off" twice, a few seconds apart.
 
-Switching it on is watched in the same way. For ``node.power`` and for every procedure that has to be sure that a node
-is down. The caller holds the consent.
+A power-on is verified in the same way. This serves ``node.power`` and every procedure that must be sure that a node is
+down. The caller is responsible for the operator's consent.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pvefleet.evidence.checks import BMC_APART
 from pvefleet.evidence.power import PowerCut, PowerOutcome
 
 WITHIN = 30.0
-"""Seconds that a machine gets to read off; most do in under five."""
+"""Seconds for a server to reach the requested state. Most report "off" in under five."""
 
 _PAUSE = 1.0
 _MARGIN = 0.5
@@ -23,7 +23,7 @@ _DISOBEYED = {Power.OFF: PowerOutcome.STILL_ON, Power.ON: PowerOutcome.STILL_OFF
 
 
 def power_off(bmc: Bmc, *, clock: Callable[[], float], pause: Callable[[float], None]) -> PowerCut:
-    """Cut the power and watch until it is proven off; raise BmcError where the order was not given."""
+    """Power off and poll until that is verified. Raise BmcError if the command could not be sent."""
     return watched(bmc, bmc.off, Power.OFF, clock=clock, pause=pause)
 
 
@@ -35,9 +35,9 @@ def watched(
     clock: Callable[[], float],
     pause: Callable[[float], None],
 ) -> PowerCut:
-    """Give an order, and watch until the power is proven to be as it is wanted.
+    """Send the power command *order*, and poll until the state *wanted* is verified.
 
-    An order whose answer was lost is watched like any other: the state decides.
+    If the response to the command is lost, poll anyway, because the power state decides.
     """
     note = ""
     try:
@@ -57,7 +57,7 @@ def watched(
 
 
 def read(bmc: Bmc, clock: Callable[[], float]) -> PowerReading:
-    """Ask a BMC; that it did not answer is a reading, too: power unknown."""
+    """Query a BMC. If it does not respond, return a reading of unknown power."""
     try:
         return bmc.status()
     except BmcError as error:
@@ -65,20 +65,20 @@ def read(bmc: Bmc, clock: Callable[[], float]) -> PowerReading:
 
 
 def let_pass(first: PowerReading, *, clock: Callable[[], float], pause: Callable[[float], None]) -> None:
-    """Wait until another reading would be far enough from *first* to count beside it."""
-    left = first.at + BMC_APART + _MARGIN - clock()
-    if left > 0:
-        pause(min(left, BMC_APART + _MARGIN))
+    """Wait until a new reading would count as separate from *first*."""
+    remaining = first.at + BMC_APART + _MARGIN - clock()
+    if remaining > 0:
+        pause(min(remaining, BMC_APART + _MARGIN))
 
 
 def proven_off(readings: list[PowerReading]) -> bool:
-    """Do the last readings say off, with nothing else said since the first of them, far enough apart?"""
+    """Check that the latest consecutive readings are all "off", and span enough time."""
     return proven(readings, Power.OFF)
 
 
 def proven(readings: list[PowerReading], wanted: Power) -> bool:
-    """Do the last readings all say *wanted*, the first and the last of them far enough apart?"""
-    said: list[float] = []
+    """Check that the latest consecutive readings are all *wanted*, and span enough time."""
+    times: list[float] = []
     for reading in readings:
-        said = [*said, reading.at] if reading.power is wanted else []
-    return len(said) > 1 and said[-1] - said[0] >= BMC_APART
+        times = [*times, reading.at] if reading.power is wanted else []
+    return len(times) > 1 and times[-1] - times[0] >= BMC_APART

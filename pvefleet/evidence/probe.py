@@ -1,6 +1,6 @@
-"""Looking for silent nodes: TCP, ping, and the last words of their HA agents, in one round trip per vantage point.
+"""Probe unresponsive nodes by TCP, ping and LRM status, in one round trip per vantage point.
 
-The same script runs on a peer and on this machine; everything in it has a limit, and all of it runs side by side.
+The same script runs on a peer and on this host. All probes run in parallel, and each has a timeout.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from pvefleet.facts import pmxcfs
 from pvefleet.facts.sources import Answer, Answers, BrokenOff, Source, compose, decode, read_once, script_seconds
 
 SILENCE = 3.0
-"""Seconds for which a node has to be silent: one that lives may take so long to answer."""
+"""Seconds without a response after which a probe counts as silent. A live node may need that long."""
 _GREETING_SECONDS = 1.5
 _HANG_UPS = 3
 _REPORT_SECONDS = 2.5
-"""An HA agent reports every few seconds: its last report is read as late as it costs no time."""
+"""The delay before reading the LRM status, which changes every few seconds: as late as the other probes allow."""
 
-# A forwarder accepts whatever stands behind it: there only the greeting counts. It hangs up where the far end refuses,
-# and also where it gave up on a dead one, so it is asked again: the dead one is silent then.
+# A port forwarder accepts every connection, so only an SSH banner counts there. It closes the connection if the far end
+# refuses, but also when it has given up on a dead host. So the probe retries: a dead host is then silent.
 _TCP = f"""\
 for try in $(seq {_HANG_UPS}); do
   exec 3<>"/dev/tcp/$1/$2" || exit 1
@@ -43,14 +43,14 @@ _PING = "ping -n -q -c 2 -i 0.5 -W 1 {host}"
 _NO_REPLY = 1
 _NOT_FOUND = 127
 _NOWHERE = ("Network is unreachable", "not known", "name resolution", "No address associated", "Invalid argument")
-"""What bash says where it could not even try. The same words of ping end with an exit status of their own."""
+"""Errors from bash that mean that no connection was attempted. ping reports these with a separate exit status."""
 
 _HERE = Source("here", "true", 1)
 
 
 @dataclass(frozen=True, slots=True)
 class ProbeScript:
-    """The script that looks for some nodes from a peer, which is asked for more, or from this machine."""
+    """The script that probes the suspects from this host, or from a peer, which also reads their LRM status."""
 
     suspects: tuple[Suspect, ...]
     peer: bool
@@ -59,11 +59,11 @@ class ProbeScript:
 
 
 def question(suspects: Sequence[Suspect], *, peer: bool) -> ProbeScript:
-    """Return the question after *suspects*, for peers or for this machine."""
+    """Return the script that probes *suspects*, for a peer or for this host."""
     sources: list[Source] = []
     for number, suspect in enumerate(suspects):
-        for at, place in enumerate(suspect.from_peers if peer else suspect.from_here):
-            sources += [_source(number, at, way, place) for way, _ in place.paths]
+        for index, place in enumerate(suspect.from_peers if peer else suspect.from_here):
+            sources += [_source(number, index, kind, place) for kind, _ in place.paths]
         if peer:
             path = f"/etc/pve/nodes/{suspect.pve_name}/lrm_status"
             report = f"sleep {_REPORT_SECONDS}; {read_once(path)}"
@@ -73,13 +73,15 @@ def question(suspects: Sequence[Suspect], *, peer: bool) -> ProbeScript:
 
 
 def ask(node: Node, asked: ProbeScript, *, vantage: str, nonce: str) -> Mapping[str, Probed]:
-    """Look for the suspects from *node*, called *vantage* in the looks; return what was seen, by the suspect's name."""
+    """Run the probes on *node*, which the results call *vantage*. Return the results by the suspect's name."""
     result = script(node, asked.script, nonce, timeout=asked.seconds)
     try:
         answers = decode(result.stdout, nonce)
     except BrokenOff as broken:
         raise OutcomeUnknown(node.name, f"{vantage}: {broken}") from broken
-    return {one.name: _probed(answers, asked, number, one, vantage) for number, one in enumerate(asked.suspects)}
+    return {
+        suspect.name: _probed(answers, asked, number, suspect, vantage) for number, suspect in enumerate(asked.suspects)
+    }
 
 
 def _source(number: int, at: int, way: Way, place: Place) -> Source:
@@ -90,39 +92,39 @@ def _source(number: int, at: int, way: Way, place: Place) -> Source:
 
 
 def _probed(answers: Answers, asked: ProbeScript, number: int, suspect: Suspect, vantage: str) -> Probed:
-    looks = []
-    for at, place in enumerate(suspect.from_peers if asked.peer else suspect.from_here):
-        for way, where in place.paths:
-            answer = answers.by_name[f"{way.value}-{number}-{at}"]
-            sign, why = _ping(answer) if way is Way.PING else _tcp(answer, forwarded=place.endpoint.is_loopback)
-            looks.append(Look(vantage, way, where, sign, why))
+    results = []
+    for index, place in enumerate(suspect.from_peers if asked.peer else suspect.from_here):
+        for kind, address in place.paths:
+            answer = answers.by_name[f"{kind.value}-{number}-{index}"]
+            sign, why = _ping(answer) if kind is Way.PING else _tcp(answer, forwarded=place.endpoint.is_loopback)
+            results.append(Look(vantage, kind, address, sign, why))
     if not asked.peer:
-        return Probed(tuple(looks))
+        return Probed(tuple(results))
     agent = answers.read(f"agent-{number}", f"/etc/pve/nodes/{suspect.pve_name}/lrm_status", lrm_status.read)
-    return Probed(tuple(looks), agent)
+    return Probed(tuple(results), agent)
 
 
 def _tcp(answer: Answer, *, forwarded: bool) -> tuple[Sign, str]:
-    """Say what a TCP connection means: whatever comes back from the other machine, a refusal too, is life."""
-    said = answer.stdout.decode("utf-8", "replace").splitlines()
+    """Interpret a TCP probe. Any response from the probed host, even a refused connection, is a sign of life."""
+    lines = answer.stdout.decode("utf-8", "replace").splitlines()
     error = answer.stderr.decode("utf-8", "replace")
-    greeting = next((line.removeprefix("greeting ") for line in said if line.startswith("greeting ")), None)
+    greeting = next((line.removeprefix("greeting ") for line in lines if line.startswith("greeting ")), None)
     if greeting is not None:
         return Sign.ALIVE, f"banner received: {greeting.strip()}"
     if "Connection refused" in error:
         return (Sign.UNKNOWN, "the forwarded port is closed") if forwarded else (Sign.ALIVE, "connection refused")
-    if "connected" in said and not forwarded:
+    if "connected" in lines and not forwarded:
         return Sign.ALIVE, "connection accepted"
-    if "connected" in said:
-        if "silent" in said or answer.timed_out:
+    if "connected" in lines:
+        if "silent" in lines or answer.timed_out:
             return Sign.SILENT, "no response via forwarded port"
         return Sign.UNKNOWN, "the port forwarder closed the connection"
     if answer.timed_out or "Connection timed out" in error:
         return Sign.SILENT, "timed out"
     if "No route to host" in error:
         return Sign.SILENT, "no route to host"
-    nowhere = next((text for text in _NOWHERE if text in error), "")
-    return Sign.UNKNOWN, nowhere or _last(answer)
+    local_error = next((text for text in _NOWHERE if text in error), "")
+    return Sign.UNKNOWN, local_error or _last(answer)
 
 
 def _ping(answer: Answer) -> tuple[Sign, str]:

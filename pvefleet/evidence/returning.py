@@ -1,14 +1,14 @@
-"""May a node that is off come back? What speaks against switching it on.
+"""The pre-checks for powering on a node that is off.
 
-A node that returns to a cluster that always had a majority is harmless: it takes over the others' /etc/pve before it
-starts a guest, and leaves HA's to HA. Three are not:
+A node that returns to a cluster that has always had a majority is harmless: it adopts the cluster's /etc/pve before it
+starts a guest, and leaves HA resources to HA. Three cases are dangerous:
 
-- one that was removed still has the cluster's key, storages and jobs;
-- after quorum was set by hand the copy of /etc/pve that was written to more often wins, whoever has it: the guests that
-  were moved away may belong to the node again, and start there a second time;
-- replication that now leads to the node overwrites the last writes that it alone has.
+- A node that was removed still has the cluster's key, storages and jobs.
+- After quorum was forced, the copy of /etc/pve with more writes wins, whichever node has it. Guests that were moved
+  away may then belong to the returning node again, and start there a second time.
+- Replication that now targets the node overwrites its unreplicated data.
 
-What nobody says is no yes: a node is vouched for, or it stays off until somebody answers for it.
+Missing information never counts as safe: the node stays off unless the checks pass or the operator accepts the risk.
 """
 
 from __future__ import annotations
@@ -37,29 +37,29 @@ from pvefleet.findings.runs import CHANGE_NOT_OVER
 
 READS = (Section.HA, Section.REPLICATION)
 REFUSING = frozenset({MUST_NOT_BOOT_AGAIN.code, CHANGE_NOT_OVER.code})
-"""What stands in the way for good, beside critical findings."""
+"""Codes that block a power-on and cannot be accepted, in addition to critical findings."""
 
 _CLOCKS = 300.0
-"""Seconds by which the node's clock may have been ahead of ours: it dates what it says last."""
+"""Seconds by which the node's clock, which dates its last report, may have been ahead of this host's clock."""
 
 _STATED = "pvefleet node.power {subject} on --accept QUO-W-0003:{subject}="
 
 
 def return_findings(facts: ClusterFacts, entry: NodeEntry, known: Known) -> Iterator[Finding]:
-    """Yield what speaks against switching *entry* on, by *facts* with :data:`READS` and all that is *known* of runs."""
+    """Yield the findings against powering on *entry*, from *facts* with :data:`READS` and the *known* runs."""
     for run in known.runs:
         if not run.closed and _takes_for_dead(run, entry.name):
             message = f"an unfinished {run.header.procedure} run assumes that {entry.name} is down"
             yield CHANGE_NOT_OVER.finding(run.header.id, message, [f"{state(run.entries).words}: {run.header.owner}"])
-    strange = tuple(_no_member(facts, entry, known))
-    yield from strange
-    if not strange:
+    not_a_member = tuple(_no_member(facts, entry, known))
+    yield from not_a_member
+    if not not_a_member:
         yield from _forced(facts, entry, known)
         yield from _overwritten(facts, entry)
 
 
 def _takes_for_dead(run: KnownRun, node: str) -> bool:
-    """Does a run rest on the node being off?"""
+    """Check whether a run relies on *node* being off."""
     options = _options(run)
     if run.header.procedure == "guest.failover":
         return bool(options["wish"]["lost"] == node)
@@ -68,31 +68,35 @@ def _takes_for_dead(run: KnownRun, node: str) -> bool:
     return run.header.procedure == "cluster.expected" and node in _premise(run)["absent"]
 
 
-# -- was it removed? --------------------------------------------------------------------------------------------------
+# -- The node was removed ----------------------------------------------------------------------------------------------
 
 
 def _no_member(facts: ClusterFacts, entry: NodeEntry, known: Known) -> Iterator[Finding]:
-    """Yield that the nodelist does not have the node: it was removed, or has never joined.
+    """Yield a finding if the node was removed from the nodelist or has never joined.
 
-    The list of a node without quorum may be old: what a run has taken out of it since is out.
+    The nodelist of a node without quorum may be outdated, so a removal that a run has journaled takes precedence.
     """
     record, last = cluster_conf(facts), _last_change(known, entry.name)
     removal = last if last and last.header.procedure == "cluster.remove" else None
-    listed = record is not None and any(one.name == entry.pve_name for one in record.conf.nodes)
+    listed = record is not None and any(member.name == entry.pve_name for member in record.conf.nodes)
     if listed and (removal is None or any(map(_quorate, facts.responding_nodes))):
         return
     if last and last.header.procedure == "cluster.reset":
-        return  # it has nothing of the cluster any more
-    left = [
+        return  # A reset node has no cluster configuration left.
+    with_directory = [
         node.name for node in facts.responding_nodes if node.folders and entry.pve_name in (node.folders.value or ())
     ]
-    if removal is not None or (left and record is not None):
-        told = [f"run {removal.header.id} by {removal.header.owner}"] if removal else []
-        told += [f"{left[0]}: the directory /etc/pve/nodes/{entry.pve_name} still exists"] if left else []
+    if removal is not None or (with_directory and record is not None):
+        evidence = [f"run {removal.header.id} by {removal.header.owner}"] if removal else []
+        evidence += (
+            [f"{with_directory[0]}: the directory /etc/pve/nodes/{entry.pve_name} still exists"]
+            if with_directory
+            else []
+        )
         yield MUST_NOT_BOOT_AGAIN.finding(
             entry.name,
             f"{entry.name} was removed from the cluster",
-            told,
+            evidence,
             fix="Wipe the node's disk and reinstall it. To keep the disk, unplug the node from the cluster network, "
             "power it on at its console, and reset its cluster configuration: `pvefleet -H {subject} cluster.reset`",
         )
@@ -106,10 +110,10 @@ def _no_member(facts: ClusterFacts, entry: NodeEntry, known: Known) -> Iterator[
 
 
 def _last_change(known: Known, node: str) -> KnownRun | None:
-    """Return the last run that took the node into the cluster or out of it, as far as runs are known."""
+    """Return the latest known run that joined, reset or removed *node*."""
     for run in known.runs:  # the newest first
         procedure, done = run.header.procedure, state(run.entries) is RunState.DONE
-        if procedure == "cluster.join" and done and any(one["name"] == node for one in _options(run)["joiners"]):
+        if procedure == "cluster.join" and done and any(joiner["name"] == node for joiner in _options(run)["joiners"]):
             return run
         if procedure == "cluster.reset" and done and _options(run)["node"] == node:
             return run
@@ -118,7 +122,7 @@ def _last_change(known: Known, node: str) -> KnownRun | None:
     return None
 
 
-# -- was quorum set by hand without it? -------------------------------------------------------------------------------
+# -- Quorum was forced without the node --------------------------------------------------------------------------------
 
 
 def _forced(facts: ClusterFacts, entry: NodeEntry, known: Known) -> Iterator[Finding]:
@@ -147,7 +151,7 @@ def _forced(facts: ClusterFacts, entry: NodeEntry, known: Known) -> Iterator[Fin
 
 
 def _now(facts: ClusterFacts) -> Iterator[str]:
-    """Yield how /etc/pve is written without a majority right now."""
+    """Yield each sign that /etc/pve is currently writable without a majority."""
     status, configured = expected.view(facts), expected.configured_votes(facts)
     if status is None or configured is None:
         yield "expected votes could not be read on any node"
@@ -159,52 +163,52 @@ def _now(facts: ClusterFacts) -> Iterator[str]:
 
 
 def _since(facts: ClusterFacts, entry: NodeEntry, known: Known) -> Iterator[str]:
-    """Yield the runs that wrote without a majority, and after which nobody has heard of the node."""
+    """Yield the runs that wrote without a majority, unless the node has reported to the cluster since."""
     unread = {name for name, _ in known.unread}
     if all(node.name in unread for node in facts.responding_nodes):
         yield "the run journals could not be read on any node"
-    heard = last_report(facts, entry.pve_name)
+    last_seen = last_report(facts, entry.pve_name)
     for run in known.runs:  # the newest first
         if run.header.procedure == "cluster.expected-restore" and state(run.entries) is RunState.DONE:
-            return  # everybody was back then
+            return  # All nodes were members again at that time.
         began = datetime.fromisoformat(run.header.started).timestamp()
-        if _forces(run) and (heard is None or heard < began + _CLOCKS):
+        if _forces(run) and (last_seen is None or last_seen < began + _CLOCKS):
             yield f"run {run.header.id} by {run.header.owner}: {run.header.procedure}"
 
 
 def _forces(run: KnownRun) -> bool:
-    """Did a run write to /etc/pve with fewer votes than a majority? Taking that back needs everybody."""
+    """Check whether a run wrote to /etc/pve without a majority. An undone run does not count: undo needs all nodes."""
     if not history(run.entries).acted or state(run.entries) is RunState.UNDONE:
         return False
     if run.header.procedure == "guest.failover":
         return bool(_premise(run)["forced"])
     if run.header.procedure == "cluster.remove":
-        return any(one["votes"] for one in _premise(run)["leaving"])
+        return any(node["votes"] for node in _premise(run)["leaving"])
     return run.header.procedure == "cluster.expected"
 
 
 def _moved_away(run: KnownRun, node: str) -> Collection[int]:
-    """Return the guests that a failover has moved away from the node, and nobody has taken back."""
-    ours = run.header.procedure == "guest.failover" and _options(run)["wish"]["lost"] == node
-    if not ours or not history(run.entries).acted or state(run.entries) is RunState.UNDONE:
+    """Return the guests that a failover has moved away from *node*, unless the run was undone."""
+    is_failover = run.header.procedure == "guest.failover" and _options(run)["wish"]["lost"] == node
+    if not is_failover or not history(run.entries).acted or state(run.entries) is RunState.UNDONE:
         return ()
-    return [one["vmid"] for one in _premise(run)["going"]]
+    return [guest["vmid"] for guest in _premise(run)["going"]]
 
 
 def last_report(facts: ClusterFacts, pve_name: str) -> int | None:
-    """Return when a node last wrote to the others' /etc/pve, by its own clock; None where nobody knows.
+    """Return when a node last wrote to the cluster's /etc/pve, by its own clock, or None if that is unknown.
 
-    Its HA agent does so every few seconds, whether it has guests or not, and only as a member with quorum.
+    Its LRM writes every few seconds, even without HA resources, but only while the node is a quorate member.
     """
     agents = [
         dict(node.ha.files.value.agents).get(pve_name)
         for node in facts.responding_nodes
         if node.ha and node.ha.files.value
     ]
-    return max((one.value.timestamp for one in agents if one and one.value), default=None)
+    return max((status.value.timestamp for status in agents if status and status.value), default=None)
 
 
-# -- would replication overwrite what it alone has? -------------------------------------------------------------------
+# -- Replication would overwrite unreplicated data ---------------------------------------------------------------------
 
 
 def _overwritten(facts: ClusterFacts, entry: NodeEntry) -> Iterator[Finding]:
@@ -217,7 +221,7 @@ def _overwritten(facts: ClusterFacts, entry: NodeEntry) -> Iterator[Finding]:
         if not guest.confirmed:
             unread.setdefault(guest.owner, []).append(job.id)
             continue
-        keep = "runbook.run lost-node --set node={node}" if guest.fails_back else "replication.disable {job}"
+        keep_command = "runbook.run lost-node --set node={node}" if guest.fails_back else "replication.disable {job}"
         yield WRITES_NOBODY_ELSE_HAS.finding(
             str(job.guest),
             f"powering on {entry.name} lets replication overwrite its unreplicated data of guest {job.guest}",
@@ -225,7 +229,7 @@ def _overwritten(facts: ClusterFacts, entry: NodeEntry) -> Iterator[Finding]:
                 f"replication job {job.id} has never run from {guest.owner}",
                 *([overwrite_cause(guest)] if guest.fails_back else []),
             ],
-            fix=f"To keep the data: `pvefleet {keep}`. To discard it: "
+            fix=f"To keep the data: `pvefleet {keep_command}`. To discard it: "
             "`pvefleet node.power {node} on --accept FOV-W-0020:{subject}='why'`",
             job=job.id,
             node=entry.name,

@@ -1,4 +1,4 @@
-"""The ladder of evidence that a node is down."""
+"""Print the report of ``node.evidence``."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _INDENT = 5
 
 
 def print_evidence(report: EvidenceReport, console: Console) -> None:
-    """Print how far it is proven, every rung of the ladder with its reason, what was looked at, and the findings."""
+    """Print the evidence level reached, each level with its reason, the probe results, and the findings."""
     proof = report.proof
     console.print(Text.assemble(("Node      ", "title"), proof.node))
     console.print(Text.assemble(("Evidence  ", "title"), _verdict(proof)))
@@ -54,9 +54,9 @@ def _print_looks(report: EvidenceReport, console: Console) -> None:
     table = Table(box=None, pad_edge=False, header_style="title", padding=(0, 2, 0, 0))
     for head in ("FROM", "PROBE", "TO", "RESULT", ""):
         table.add_column(head, no_wrap=head != "")
-    for look in report.looks:
-        sign = Text("no response" if look.sign is Sign.SILENT else look.sign.value, _SIGN[look.sign])
-        table.add_row(Text(look.vantage), Text(probe_name(look.way)), Text(look.place), sign, Text(look.why))
+    for probe in report.looks:
+        sign = Text("no response" if probe.sign is Sign.SILENT else probe.sign.value, _SIGN[probe.sign])
+        table.add_row(Text(probe.vantage), Text(probe_name(probe.way)), Text(probe.place), sign, Text(probe.why))
     for reading in report.power:
         power = Text(reading.power.value, _POWER[reading.power])
         table.add_row(Text("BMC"), Text("power"), Text(""), power, Text(reading.why))

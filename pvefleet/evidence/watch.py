@@ -1,4 +1,4 @@
-"""A question that takes long, asked again and again in the background, so that nobody has to wait for its answer."""
+"""Repeat a slow query in the background, so that a recent result is available without waiting."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from typing import Generic, TypeVar
 T = TypeVar("T")
 
 UNASKED = 60.0
-"""Seconds after somebody last wanted to know until it is not asked any more."""
+"""Seconds after the last request at which the background queries stop."""
 GIVEN_UP = 30.0
-"""Seconds after which an answer is not waited for, and does not count when it comes: this machine may have slept."""
+"""Seconds after which a query is abandoned and its result ignored, because this host may have been suspended."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,13 +24,13 @@ class _Answer(Generic[T]):
 
 
 class Watch(Generic[T]):
-    """Asks one question over and over, each time in a thread of its own that keeps no process from ending.
+    """Runs one query repeatedly, each time in a daemon thread.
 
     Args:
-        ask: the question. It ends by limits of its own.
-        every: seconds from one time to the next.
-        at_once: how often it may be under way at the same time: where one is stuck, others must not pile up behind it.
-        kept: how many answers there have to be.
+        ask: the query. It must enforce its own timeouts.
+        every: seconds between the starts of two queries.
+        at_once: the maximum number of concurrent queries, so that they do not pile up behind one that hangs.
+        kept: the number of results that are kept, and that :meth:`latest` requires.
     """
 
     def __init__(
@@ -56,35 +56,35 @@ class Watch(Generic[T]):
         self._works = False
 
     def wake(self, *, for_good: bool = False) -> None:
-        """Ask from now on, for a while, or until it is stopped."""
+        """Start or extend the queries: for :data:`UNASKED` seconds, or with *for_good* until :meth:`stop`."""
         with self._news:
             now = self._clock()
             self._wanted = inf if for_good else max(self._wanted, now)
             if not self._works:
-                # What was said before the pause says nothing of what went on in it.
+                # Results from before a gap say nothing about what happened during the gap.
                 self._works, self._answers, self._since = True, [], now
                 threading.Thread(target=self._work, name="watch", daemon=True).start()
 
     def stop(self) -> None:
-        """Ask no more."""
+        """Start no more queries."""
         self._ended.set()
 
     def left(self, takes: float) -> float:
-        """Return in how many seconds the first answer comes if it takes so long; 0 once there is one."""
+        """Return the seconds until the first result if a query *takes* that long, or 0 if there is a result."""
         with self._news:
             return 0.0 if self._answers else max(0.0, self._since + takes - self._clock())
 
     def latest(self, *, since: float, until: float) -> tuple[T, ...]:
-        """Return the last answers, the newest at the end; nothing where it has not come in time.
+        """Return the latest results, oldest first, or an empty tuple if they do not arrive in time.
 
-        The newest one has to have come at *since* or later, and is waited for *until* then.
+        The newest result must have arrived at *since* or later. Wait for it until the time *until*.
         """
         with self._news:
             in_time = self._news.wait_for(
                 lambda: len(self._answers) == self._kept and self._answers[-1].ended >= since,
                 timeout=max(0.0, until - self._clock()),
             )
-            return tuple(one.value for one in self._answers) if in_time else ()
+            return tuple(answer.value for answer in self._answers) if in_time else ()
 
     def _work(self) -> None:
         while not self._ended.is_set():

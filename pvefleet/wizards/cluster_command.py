@@ -1,4 +1,4 @@
-"""``cluster.wizard``: asks, checks, shows what it would do, and does it by the commands that it shows."""
+"""``cluster.wizard``: ask questions, run the pre-checks, show the commands, and run them."""
 
 from __future__ import annotations
 
@@ -29,53 +29,53 @@ from pvefleet.wizards.report import StageOutcome
 
 
 def wizard(fleet: Fleet, *, answers: str, language: str, options: ChangeOptions) -> WizardReport:
-    """Lead from nodes on their own to a cluster; started again, it goes on where it stands.
+    """Build a cluster from standalone nodes. A second run continues where the first has stopped.
 
-    *answers* is a TOML file; without one they are asked for. Without a *language*, ``en`` or ``fr``, the environment
-    says it.
+    *answers* is the path of a TOML file; without it, the operator is prompted. *language* is ``en`` or ``fr``, and
+    defaults to the locale.
     """
     voice = ClusterVoice(spoken(fleet, language))
     given = answers_of(fleet, answers, Answers, example='nodes = ["pve01", "pve02"] and first = "pve01"', nodes=[])
-    seen = preflight(fleet, to="", addresses=(), suite=False)
+    preflight_report = preflight(fleet, to="", addresses=(), suite=False)
     if given is None:
-        voice.introduce(seen)
-        given = _ask(seen, voice)
-    said = rules.checked(given, seen)
-    looked = _about(fleet, said.nodes)
-    addresses = rules.addresses(said, seen)
-    if addresses or set(said.nodes) != set(rules.newcomers(seen)):
-        seen = preflight(looked, to="", addresses=addresses, suite=False)
-    if said.qdevice:
-        said, seen = _with_device(looked, said, seen)
-    report = _planned(seen, said, addresses, voice.language, read_accepts(options.accept))
+        voice.introduce(preflight_report)
+        given = _ask(preflight_report, voice)
+    valid_answers = rules.checked(given, preflight_report)
+    selected = _about(fleet, valid_answers.nodes)
+    addresses = rules.addresses(valid_answers, preflight_report)
+    if addresses or set(valid_answers.nodes) != set(rules.newcomers(preflight_report)):
+        preflight_report = preflight(selected, to="", addresses=addresses, suite=False)
+    if valid_answers.qdevice:
+        valid_answers, preflight_report = _with_device(selected, valid_answers, preflight_report)
+    report = _planned(preflight_report, valid_answers, addresses, voice.language, read_accepts(options.accept))
     return carried_out(report, options, partial(_begin, fleet))
 
 
 def _ask(seen: PreflightReport, voice: ClusterVoice) -> Answers:
-    inside, coming = rules.members(seen), rules.newcomers(seen)
-    nodes = voice.ask_nodes(coming, inside) if coming else ()
-    first = "" if inside or not nodes else voice.ask_first(nodes, rules.likely_first(seen))
-    said = Answers((*inside, *nodes), first)
+    members, candidates = rules.members(seen), rules.newcomers(seen)
+    nodes = voice.ask_nodes(candidates, members) if candidates else ()
+    first = "" if members or not nodes else voice.ask_first(nodes, rules.likely_first(seen))
+    answers = Answers((*members, *nodes), first)
     if nodes:
-        said = _ask_links(said, seen, voice)
-    return replace(said, qdevice=voice.ask_qdevice()) if rules.wants_qdevice(said, seen) else said
+        answers = _ask_links(answers, seen, voice)
+    return replace(answers, qdevice=voice.ask_qdevice()) if rules.wants_qdevice(answers, seen) else answers
 
 
 def _ask_links(said: Answers, seen: PreflightReport, voice: ClusterVoice) -> Answers:
-    """Ask over which networks they talk to one another; a cluster that is there has that settled."""
+    """Ask for the corosync links and addresses. An existing cluster determines the links itself."""
     known = rules.links(said, seen)
-    inside = [one for one in known if one.node in rules.members(seen)]
-    numbers = rules.link_numbers(inside or known)
-    if not inside:
+    members = [row for row in known if row.node in rules.members(seen)]
+    numbers = rules.link_numbers(members or known)
+    if not members:
         numbers = rules.link_numbers(known, voice.ask_networks(len(numbers)))
-    coming = [one for one in known if one not in inside]
-    return replace(said, links=len(numbers), addresses=voice.ask_addresses(coming, numbers))
+    joining = [row for row in known if row not in members]
+    return replace(said, links=len(numbers), addresses=voice.ask_addresses(joining, numbers))
 
 
 def _with_device(fleet: Fleet, said: Answers, seen: PreflightReport) -> tuple[Answers, PreflightReport]:
-    """Look for the machine of the QDevice before anything is changed.
+    """Check the QDevice server before anything is changed.
 
-    Return the answers, without a QDevice that works already; and what was seen, with what speaks against the machine.
+    Return the answers, without the QDevice if it already works, and the preflight report with the server's findings.
     """
     address = qnetd.ip_address(said.qdevice)
     facts = replace(fleet.facts(), qnetd=ask_qnetd(fleet, address))
@@ -91,8 +91,8 @@ def _planned(
     stages = rules.stages(said, seen, addresses)
     refusing = rules.in_the_way(seen.findings, accepts) if stages else ()
     links = rules.links(said, seen)
-    # A remark on the plan: no stage refuses for it.
-    single = single_link(seen.cluster, {one.node: len(one.addresses) for one in links})
+    # This finding is only advice; no stage refuses because of it.
+    single = single_link(seen.cluster, {row.node: len(row.addresses) for row in links})
     findings = by_severity((*seen.findings, *single))
     return WizardReport(
         cluster=seen.cluster,
@@ -100,9 +100,9 @@ def _planned(
         answers=said,
         checklist=rules.checklist(findings),
         links=links,
-        stages=tuple(StageResult(one, StageOutcome.WOULD) for one in stages),
+        stages=tuple(StageResult(stage, StageOutcome.WOULD) for stage in stages),
         findings=findings,
-        refusals=tuple(f"{one.code}:{one.subject}" for one in refusing),
+        refusals=tuple(f"{finding.code}:{finding.subject}" for finding in refusing),
         exit_code=ExitCode.REFUSED if refusing else ExitCode.OK,
     )
 
@@ -113,8 +113,8 @@ def _begin(fleet: Fleet, stage: Stage, options: ChangeOptions) -> PlanReport | R
 
 
 def _about(fleet: Fleet, names: Sequence[str]) -> Fleet:
-    """Return the fleet as ``-H`` with these names would have it."""
-    return replace(fleet, targets=tuple(one for one in fleet.entries if one.name in names), named=True)
+    """Return the fleet as if ``-H`` had selected *names*."""
+    return replace(fleet, targets=tuple(entry for entry in fleet.entries if entry.name in names), named=True)
 
 
 def _procedure(fleet: Fleet, stage: Stage) -> Informed | SetUpQdevice:

@@ -1,4 +1,4 @@
-"""What the wizard asks, checks and does, decided from the preflight alone."""
+"""The questions, checks and stages of ``cluster.wizard``, derived only from the preflight report."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ from pvefleet.joining.candidates import NO_LINK
 from pvefleet.wizards.cluster_report import Answers, NodeLinks, Point, Stage, StageKind, Topic
 
 MOST_LINKS = 8
-"""So many corosync can have."""
+"""The maximum number of links that corosync supports."""
 
 CODES = {
     Topic.VERSIONS: (OTHER_MAJOR_RELEASE, OTHER_PVE_VERSION),
@@ -55,57 +55,59 @@ CODES = {
     Topic.GUESTS: (JOINING_NODE_HAS_GUESTS, GUESTS_OF_NAMESAKE),
     Topic.LEFTOVERS: (CLUSTER_NAME_TAKEN, JOIN_BROKE_OFF, AWAY_FROM_ITS_CLUSTER, CLUSTER_LEFTOVERS),
 }
-"""Which findings belong to which point."""
-_CHECKED = frozenset(one for one in CATALOGUE if one.startswith("PFL"))
-"""What the preflight would have found, were it there."""
+"""The findings that fail each item of the checklist."""
+_CHECKED = frozenset(code for code in CATALOGUE if code.startswith("PFL"))
+"""The codes that the preflight checks. An ``--accept`` for one of these must match a finding."""
 
 
 def checklist(findings: Sequence[Finding]) -> tuple[Point, ...]:
-    """Return the points of the checklist, as the findings have them."""
-    found = {one.code for one in findings}
+    """Return the checklist. An item passes if none of its findings was raised."""
+    found = {finding.code for finding in findings}
     return tuple(Point(topic, found.isdisjoint(codes)) for topic, codes in CODES.items())
 
 
 def in_the_way(findings: Sequence[Finding], accepts: Sequence[Accept] = ()) -> tuple[Finding, ...]:
-    """Return what one of the stages would refuse for: it has to be mended or accepted before the first one begins.
+    """Return the findings that would make a stage refuse. They must be fixed or accepted before the first stage.
 
-    A QDevice makes way by itself, and a join that broke off is taken up. *accepts* may name risks that only a stage can
-    find.
+    An existing QDevice and an interrupted join do not block, because the join handles both. *accepts* may name risks
+    that only a stage can find.
     """
-    weighed = weigh([one for one in findings if one.code not in (CLUSTER_HAS_QDEVICE, JOIN_BROKE_OFF)], accepts)
-    require_fit(replace(weighed, useless=tuple(one for one in weighed.useless if one.code in _CHECKED)))
-    return weighed.refusing
+    risks = weigh(
+        [finding for finding in findings if finding.code not in (CLUSTER_HAS_QDEVICE, JOIN_BROKE_OFF)], accepts
+    )
+    require_fit(replace(risks, useless=tuple(accept for accept in risks.useless if accept.code in _CHECKED)))
+    return risks.refusing
 
 
 def members(report: PreflightReport) -> tuple[str, ...]:
-    """Return who is in the cluster already."""
+    """Return the nodes that are already in the cluster."""
     return tuple(row.name for row in report.nodes if row.standing in (Standing.MEMBER, Standing.AWAY))
 
 
 def newcomers(report: PreflightReport) -> tuple[str, ...]:
-    """Return who could come."""
+    """Return the nodes that could join."""
     return tuple(row.name for row in report.nodes if row.comes)
 
 
 def links(answers: Answers, report: PreflightReport) -> tuple[NodeLinks, ...]:
-    """Return the addresses on corosync's links of everybody who is to be in the cluster, or is already."""
+    """Return the corosync link addresses of all current and planned members."""
     named = {*members(report), *answers.nodes}
     return tuple(NodeLinks(row.name, row.addresses) for row in report.nodes if row.name in named)
 
 
 def likely_first(report: PreflightReport) -> str:
-    """Return the node that should begin the cluster: the one with guests, as those who join must have none."""
+    """Return the node on which to create the cluster: one with guests, because joining nodes must have none."""
     with_guests = [row.name for row in report.nodes if row.comes and row.guests]
     return with_guests[0] if with_guests else report.founder
 
 
 def checked(answers: Answers, report: PreflightReport) -> Answers:
-    """Return *answers* once they fit the cluster."""
+    """Return *answers* if they fit the cluster, else raise UsageError."""
     known = {*members(report), *newcomers(report)}
-    strangers = [name for name in answers.nodes if name not in known]
-    if strangers:
+    unknown = [name for name in answers.nodes if name not in known]
+    if unknown:
         raise UsageError(
-            f"{strangers[0]} is not a member of cluster {report.cluster} or a node that can join it",
+            f"{unknown[0]} is not a member of cluster {report.cluster} or a node that can join it",
             hint=f"choose from these nodes in hosts.toml: {', '.join(sorted(known))}",
         )
     if not answers.nodes:
@@ -125,41 +127,43 @@ def checked(answers: Answers, report: PreflightReport) -> Answers:
 
 
 def link_numbers(nodes: Sequence[NodeLinks], wanted: int = 0) -> tuple[int, ...]:
-    """Return the numbers of so many links; 0 wants all on which one of these nodes has an address."""
-    known = sorted({one.link for node in nodes for one in node.addresses})
+    """Return *wanted* link numbers, or for 0 the numbers of all links on which any of *nodes* has an address."""
+    known = sorted({address.link for node in nodes for address in node.addresses})
     free = (number for number in range(MOST_LINKS) if number not in known)
     return tuple(sorted([*known, *free][: wanted or len(known)]))
 
 
 def addresses(answers: Answers, report: PreflightReport) -> tuple[str, ...]:
-    """Return the values of ``--address`` for those who are to come, where hosts.toml alone does not say it.
+    """Return the ``--address`` values for the joining nodes whose links differ from hosts.toml.
 
-    The *report* is of a preflight that went by hosts.toml.
+    *report* must come from a preflight that used only hosts.toml.
     """
     found: dict[str, str] = {}
     for row in (row for row in report.nodes if row.comes and row.name in answers.nodes):
         given = [text for text in answers.addresses if _node_of(text) == row.name]
         kept = row.addresses[: answers.links or None]
         if given or kept != row.addresses:
-            # One address alone would stand for all that the node has.
-            found |= {f"{row.name}:{one.link}": one.address if one in kept else NO_LINK for one in row.addresses}
+            # List every link, because a single --address would replace all links of the node.
+            found |= {f"{row.name}:{link.link}": link.address if link in kept else NO_LINK for link in row.addresses}
             found |= {text.partition("=")[0].strip(): text.partition("=")[2].strip() for text in given}
     return tuple(f"{where}={address}" for where, address in found.items())
 
 
 def stages(answers: Answers, report: PreflightReport, given: Sequence[str] = ()) -> tuple[Stage, ...]:
-    """Return what is left to do, in order: begin, join, give the odd vote. *given* are values of ``--address``."""
-    inside, found = members(report), []
+    """Return the remaining stages in order: create, join, set up the QDevice. *given* are ``--address`` values."""
+    current_members, found = members(report), []
 
     def stage(kind: StageKind, nodes: tuple[str, ...], words: str, *, redo_qdevice: bool = False) -> Stage:
-        mine = tuple(text for text in given if _node_of(text) in nodes)
-        flags = "".join(f" --address {text}" for text in mine) + (" --redo-qdevice" if redo_qdevice else "")
+        stage_addresses = tuple(text for text in given if _node_of(text) in nodes)
+        flags = "".join(f" --address {text}" for text in stage_addresses) + (" --redo-qdevice" if redo_qdevice else "")
         command = f"{PROGRAM} -H {','.join(nodes)} {words}{flags}"
-        return Stage(kind, nodes, command, addresses=mine, redo_qdevice=redo_qdevice)
+        return Stage(kind, nodes, command, addresses=stage_addresses, redo_qdevice=redo_qdevice)
 
-    if not inside:
+    if not current_members:
         found.append(stage(StageKind.CREATE, (answers.first,), f"cluster.create {report.cluster}"))
-    joining = tuple(name for name in answers.nodes if name not in (*inside, answers.first if not inside else ""))
+    joining = tuple(
+        name for name in answers.nodes if name not in (*current_members, answers.first if not current_members else "")
+    )
     if joining:
         found.append(stage(StageKind.JOIN, joining, "cluster.join", redo_qdevice=_has_qdevice(report)))
     if answers.qdevice:
@@ -169,14 +173,14 @@ def stages(answers: Answers, report: PreflightReport, given: Sequence[str] = ())
 
 
 def wants_qdevice(answers: Answers, report: PreflightReport) -> bool:
-    """Would the cluster have an even number of nodes, so that a QDevice is of use? One that is there comes back."""
+    """Check whether the cluster would have an even number of nodes and no QDevice. A join restores an existing one."""
     return len({*members(report), *answers.nodes}) % 2 == 0 and not _has_qdevice(report)
 
 
 def _node_of(address: str) -> str:
-    """Return whom a value of ``--address`` is about."""
+    """Return the node name in an ``--address`` value."""
     return address.partition(":")[0].strip()
 
 
 def _has_qdevice(report: PreflightReport) -> bool:
-    return any(one.code == CLUSTER_HAS_QDEVICE for one in report.findings)
+    return any(finding.code == CLUSTER_HAS_QDEVICE for finding in report.findings)

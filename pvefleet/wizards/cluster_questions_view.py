@@ -1,4 +1,4 @@
-"""What ``cluster.wizard`` asks, on standard error, in words for somebody who has never made a cluster."""
+"""The questions of ``cluster.wizard``, worded for an operator who has never created a cluster."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ class ClusterVoice(Voice):
     """The questions of ``cluster.wizard``."""
 
     def introduce(self, seen: PreflightReport) -> None:
-        """Say what this is, and which nodes there are."""
+        """Print the wizard's purpose and the cluster's name."""
         purpose = _("This wizard creates a Proxmox VE cluster, or adds nodes to an existing cluster.")
         self._introduce(purpose, seen.cluster)
         console(sys.stderr).print()
 
     def ask_nodes(self, coming: Sequence[str], inside: Sequence[str] = ()) -> tuple[str, ...]:
-        """Ask who is to come; all of them where nothing is typed. Who is *inside* may be named too."""
+        """Ask which nodes should join, by default all of *coming*. Members (*inside*) may be named and are ignored."""
 
         def read(typed: str) -> tuple[str, ...]:
             named = dict.fromkeys(one_of(name, (*coming, *inside)) for name in _SEVERAL.split(typed) if name)
@@ -49,7 +49,7 @@ class ClusterVoice(Voice):
         )
 
     def ask_first(self, nodes: Sequence[str], likely: str) -> str:
-        """Ask where it begins."""
+        """Ask on which node to create the cluster."""
         likely = likely if likely in nodes else nodes[0]
         self._begin(
             _("The cluster is created on one node, and the other nodes join it. Only the first node may have guests.")
@@ -67,7 +67,7 @@ class ClusterVoice(Voice):
         )
 
     def ask_networks(self, known: int) -> int:
-        """Ask on how many networks corosync is to have a link; as many as are known where nothing is typed."""
+        """Ask for the number of corosync links, by default the *known* number."""
         self._begin(
             _(
                 "Corosync needs a reliable network between the nodes. With two networks, the cluster survives the "
@@ -85,11 +85,16 @@ class ClusterVoice(Voice):
         )
 
     def ask_addresses(self, nodes: Sequence[NodeLinks], links: Sequence[int]) -> tuple[str, ...]:
-        """Ask for the addresses on these links that are not known, and whether the others are right.
+        """Ask for the missing addresses on *links*, and for corrections to the known addresses.
 
-        Return ``NODE:LINK=IP`` for each that was typed.
+        Return ``NODE:LINK=IP`` for each address that was entered.
         """
-        known = {(node.node, one.link): one.address for node in nodes for one in node.addresses if one.link in links}
+        known = {
+            (node.node, configured.link): configured.address
+            for node in nodes
+            for configured in node.addresses
+            if configured.link in links
+        }
         self._begin(_("Corosync links are numbered from 0."))
         typed = []
         for name, link in ((node.node, link) for node in nodes for link in links):
@@ -138,7 +143,7 @@ class ClusterVoice(Voice):
         )
 
     def ask_qdevice(self) -> str:
-        """Ask for the machine that gives the odd vote, where the number of nodes is even."""
+        """Ask for the QDevice server of a cluster with an even number of nodes."""
         self._begin(
             _(
                 "A cluster needs more than half of its votes for quorum. This cluster has an even number of nodes, so "
@@ -157,7 +162,7 @@ class ClusterVoice(Voice):
 
 
 def _address(typed: str) -> str:
-    """Return the IP address that was typed, or nothing."""
+    """Return the normalized IP address, or an empty string for an empty answer."""
     try:
         return str(ipaddress.ip_address(typed)) if typed else ""
     except ValueError as error:

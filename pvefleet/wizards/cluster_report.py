@@ -1,4 +1,4 @@
-"""``cluster.wizard``: what was answered, what is to be done in which order, and what became of it."""
+"""The report of ``cluster.wizard``: the answers, the checklist, and the stages with their outcomes."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from pvefleet.wizards.report import Result
 
 @dataclass(frozen=True, slots=True)
 class Answers:
-    """What the wizard has to know; a file of answers has these keys.
+    """The answers to the wizard's questions. An answers file has these keys.
 
     Attributes:
-        nodes: who is to be in the cluster, by the names in hosts.toml; members may be named.
-        first: the node that begins it, where there is no cluster yet; it alone may have guests.
-        qdevice: address of the machine that gives the odd vote; empty for none.
-        links: on how many networks the nodes talk to one another; 0: on as many as hosts.toml has links for them.
-        addresses: ``NODE:LINK=IP`` each, where it is not what hosts.toml says.
+        nodes: the nodes that should be in the cluster, by their names in hosts.toml. Members may be included.
+        first: the node on which to create the cluster if there is none yet. Only this node may have guests.
+        qdevice: the address of the QDevice server; empty for none.
+        links: the number of corosync links; 0 uses as many as hosts.toml lists for the nodes.
+        addresses: link addresses that differ from hosts.toml, each as ``NODE:LINK=IP``.
     """
 
     nodes: tuple[str, ...]
@@ -31,7 +31,7 @@ class Answers:
 
 
 class Topic(StrEnum):
-    """The points of the checklist."""
+    """The items of the checklist."""
 
     VERSIONS = "versions"
     NAMES = "names"
@@ -46,11 +46,11 @@ class Topic(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Point:
-    """One point of the checklist.
+    """One item of the checklist.
 
     Attributes:
-        topic: what was looked at.
-        well: does nothing speak against it?
+        topic: what was checked.
+        well: whether the check passed.
     """
 
     topic: Topic
@@ -59,11 +59,11 @@ class Point:
 
 @dataclass(frozen=True, slots=True)
 class NodeLinks:
-    """One node of the cluster that is to be.
+    """One node of the planned cluster.
 
     Attributes:
-        node: its name in hosts.toml.
-        addresses: on corosync's links, those that it has or is to have.
+        node: the node's name in hosts.toml.
+        addresses: the node's current or planned addresses on the corosync links.
     """
 
     node: str
@@ -83,10 +83,10 @@ class Stage:
     """One command that the wizard runs.
 
     Attributes:
-        kind: what it does.
-        nodes: on which nodes.
-        command: what an operator would type for it.
-        host: the machine of the QDevice, or empty.
+        kind: what the command does.
+        nodes: the nodes that it acts on.
+        command: the equivalent command line.
+        host: the QDevice server, or empty.
         addresses: the values of ``--address``.
         redo_qdevice: whether the join removes the QDevice and sets it up again.
     """
@@ -101,25 +101,25 @@ class Stage:
 
 @dataclass(frozen=True, slots=True)
 class StageResult(Result):
-    """What became of one stage: of the *run* it was, and *why* it stopped; empty where there is none."""
+    """The outcome of one stage, with the id of its *run* and *why* it stopped. Each is empty if it does not apply."""
 
     stage: Stage
 
 
 @dataclass(frozen=True, slots=True)
 class WizardReport:
-    """What the wizard found, was told and did.
+    """The checks, answers and stages of ``cluster.wizard``.
 
     Attributes:
-        cluster: its name in hosts.toml.
-        language: of the tables and questions.
-        answers: as given or as typed.
-        checklist: what has to be well before.
-        links: over which addresses the nodes talk to one another then, members included.
-        stages: in order; empty where everybody is in the cluster already.
-        findings: what speaks against it, the worst first.
-        refusals: those of them that stand in the way, by ``CODE:SUBJECT``.
-        exit_code: 0 done or planned; 3 refused, nothing changed; 20 or 21 a stage broke off.
+        cluster: the cluster's name in hosts.toml.
+        language: the language of the questions and tables.
+        answers: the answers from the file or from the prompts.
+        checklist: the conditions that must hold before the first stage.
+        links: the corosync link addresses of all nodes afterwards, including current members.
+        stages: the stages in order; empty if all nodes are already in the cluster.
+        findings: the results of the pre-checks, most severe first.
+        refusals: the findings that block the plan, as ``CODE:SUBJECT``.
+        exit_code: 0 done or planned; 3 refused, nothing changed; 20 or 21 a stage stopped midway.
     """
 
     cluster: str

@@ -1,4 +1,4 @@
-"""``cluster.wizard``: its checklist, and what it does."""
+"""Print the report of ``cluster.wizard``."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ _KINDS = {
 
 
 def print_wizard(report: WizardReport, console: Console) -> None:
-    """Print the checklist, the stages with what became of them, and what speaks against it."""
+    """Print the checklist, the stages with their outcomes, and the findings."""
     say = translator(report.language)
     if has_run(report.stages):
         print_stages(report.stages, _KINDS, console, say)
         return
-    print_checklist(report.cluster, ((_TOPICS[one.topic], one.well) for one in report.checklist), console, say)
+    print_checklist(report.cluster, ((_TOPICS[point.topic], point.well) for point in report.checklist), console, say)
     if not report.stages:
         console.print(say(_("All nodes are already in the cluster. There is nothing to do.")))
     else:
@@ -45,16 +45,16 @@ def print_wizard(report: WizardReport, console: Console) -> None:
     print_stages(report.stages, _KINDS, console, say)
     console.print()
     print_findings(report.findings, console, well=say(_("All pre-checks passed.")), say=say)
-    risks = {f"{one.code}:{one.subject}" for one in report.findings if one.acceptable}
+    risks = {f"{finding.code}:{finding.subject}" for finding in report.findings if finding.acceptable}
     if report.refusals and risks.issuperset(report.refusals):
         flags = " ".join(f"--accept {shlex.quote(key)}=REASON" for key in report.refusals)
         console.print(Text.assemble((say(_("To accept the risk, add:")), "hint"), f" {flags}"), soft_wrap=True)
 
 
 def _print_links(links: Sequence[NodeLinks], node: str, heading: str, console: Console) -> None:
-    width = max(map(len, (node, *(one.node for one in links))))
+    width = max(map(len, (node, *(row.node for row in links))))
     console.print(Text(f"{node:{width}}  {heading}", "title"))
-    for one in links:
-        addresses = ", ".join(f"{address.link}: {address.address}" for address in one.addresses)
-        console.print(Text(f"{one.node:{width}}  {addresses or '?'}"))
+    for row in links:
+        addresses = ", ".join(f"{address.link}: {address.address}" for address in row.addresses)
+        console.print(Text(f"{row.node:{width}}  {addresses or '?'}"))
     console.print()

@@ -1,4 +1,4 @@
-"""What every wizard does: read its answers, show the plan, ask once, and run the commands one after another."""
+"""The flow that all wizards share: read the answers, show the plan, confirm once, and run the stages in order."""
 
 from __future__ import annotations
 
@@ -24,25 +24,25 @@ from pvefleet.wizards.report import StageOutcome
 A = TypeVar("A")
 R = TypeVar("R", WizardReport, HaWizardReport)
 Begin = Callable[[Any, ChangeOptions], PlanReport | RunReport]
-"""Makes the change that a stage of the report stands for."""
+"""Runs the change of one stage."""
 
 LANGUAGES = ("en", "fr")
 
 
 def spoken(fleet: Fleet, language: str) -> str:
-    """Return the language to speak: the one asked for, else that of the environment."""
+    """Return the wizard's language: *language* if it is given, else the language of the locale."""
     variables = fleet.environment.variables
-    usual = next((variables[name] for name in ("LC_ALL", "LC_MESSAGES", "LANG") if variables.get(name)), "")
-    chosen = language or ("fr" if usual.startswith("fr") else "en")
+    locale = next((variables[name] for name in ("LC_ALL", "LC_MESSAGES", "LANG") if variables.get(name)), "")
+    chosen = language or ("fr" if locale.startswith("fr") else "en")
     if chosen not in LANGUAGES:
         raise UsageError(f"--language must be {' or '.join(LANGUAGES)}, not {chosen!r}")
     return chosen
 
 
 def answers_of(fleet: Fleet, file: str, kind: type[A], *, example: str, **usual: object) -> A | None:
-    """Return the answers of a TOML file, or None where there is none, and somebody to ask.
+    """Return the answers in a TOML file, or None if no file was given and the operator can be prompted.
 
-    *usual* are values of keys that the file may leave out; *example* is the content of a minimal file.
+    *usual* are the defaults of keys that the file may omit, and *example* is the content of a minimal file.
     """
     if not file:
         if fleet.environment.interactive:
@@ -62,9 +62,9 @@ def answers_of(fleet: Fleet, file: str, kind: type[A], *, example: str, **usual:
 
 
 def carried_out(report: R, options: ChangeOptions, begin: Begin) -> R:
-    """Do what a report plans, once somebody has agreed, and return it with what became of each stage.
+    """Confirm and run the stages of *report*, and return the report with their outcomes.
 
-    One that does not get to its end stops the others. A plan that is refused, or only asked for, stays one.
+    A stage that does not complete stops the later stages. With ``--plan``, or if the plan is refused, nothing runs.
     """
     if options.plan or not report.stages or report.exit_code:
         return report
@@ -73,18 +73,18 @@ def carried_out(report: R, options: ChangeOptions, begin: Begin) -> R:
     if not options.yes and not Voice(report.language).agrees():
         raise Refused("the plan was declined; no changes were made")
     results, code = [], ExitCode.OK
-    for one in report.stages:
+    for planned in report.stages:
         outcome, run, why = StageOutcome.WAITS, "", ""
         if not code:
-            outcome, run, why, code = _ended(begin, one.stage, replace(options, yes=True, one_of_several=True))
-        results.append(replace(one, outcome=outcome, run=run, why=why))
+            outcome, run, why, code = _ended(begin, planned.stage, replace(options, yes=True, one_of_several=True))
+        results.append(replace(planned, outcome=outcome, run=run, why=why))
     if code is ExitCode.REFUSED and results[0].outcome is StageOutcome.DONE:
         code = ExitCode.STOPPED_MIDWAY
     return replace(report, stages=tuple(results), exit_code=code)
 
 
 def _ended(begin: Begin, stage: object, options: ChangeOptions) -> tuple[StageOutcome, str, str, ExitCode]:
-    """Run one stage; return what became of it, its run, why it stopped, and its exit code."""
+    """Run one stage. Return its outcome, its run id, the reason why it stopped, and its exit code."""
     try:
         run = begin(stage, options)
     except (Refused, UsageError) as error:
@@ -92,7 +92,7 @@ def _ended(begin: Begin, stage: object, options: ChangeOptions) -> tuple[StageOu
     except PvefleetError as error:
         return StageOutcome.BROKEN_OFF, "", error.message, error.exit_code
     if not isinstance(run, RunReport):
-        # A plan without a step: it is so already.
+        # The plan had no steps, so the goal already holds.
         return StageOutcome.DONE, "", "", run.exit_code
     if run.exit_code is ExitCode.OK:
         return StageOutcome.DONE, run.id, "", run.exit_code

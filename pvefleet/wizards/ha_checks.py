@@ -113,7 +113,7 @@ def findings(facts: ClusterFacts, intended: Intention, of_losses: Sequence[Findi
 
 
 def _all(facts: ClusterFacts, intended: Intention, of_losses: Sequence[Finding]) -> Iterator[Finding]:
-    then, ha = intended.then, view_of(intended.then)
+    projected, ha = intended.then, view_of(intended.then)
     yield from architecture_findings(facts, membership(facts))
     yield from agent_findings(ha)
     yield from conflict_findings(view_of(facts), ha)
@@ -121,8 +121,8 @@ def _all(facts: ClusterFacts, intended: Intention, of_losses: Sequence[Finding])
     of_new_guests = [finding for add in adding for finding in add.findings(facts)]
     yield from of_new_guests
     reported = {int(finding.subject) for finding in of_new_guests if finding.code == GUEST_BOUND_TO_ITS_NODE}
-    yield from best_practices(then, membership(then), reported=reported)
-    yield from cover_findings(view(then), ha, held(ha), then.cluster or "cluster")
+    yield from best_practices(projected, membership(projected), reported=reported)
+    yield from cover_findings(view(projected), ha, held(ha), projected.cluster or "cluster")
     yield from of_losses
 
 

@@ -1,4 +1,4 @@
-"""``ha.wizard``: asks, shows what would happen, and does it by the commands that it shows."""
+"""``ha.wizard``: ask questions, show the effect on node failures and the commands, and run them."""
 
 from __future__ import annotations
 
@@ -17,40 +17,44 @@ from pvefleet.wizards.report import StageOutcome
 
 
 def wizard(fleet: Fleet, *, answers: str, language: str, options: ChangeOptions) -> HaWizardReport:
-    """Lead to guests under HA; started again, it does what is left.
+    """Put guests under HA management. A second run does only what is left.
 
-    *answers* is a TOML file; without one they are asked for. Without a *language*, ``en`` or ``fr``, the environment
-    says it.
+    *answers* is the path of a TOML file; without it, the operator is prompted. *language* is ``en`` or ``fr``, and
+    defaults to the locale.
     """
     voice = HaVoice(spoken(fleet, language))
     given = answers_of(fleet, answers, HaAnswers, example='guests = "104,105"')
     facts = fleet.facts(*ha_plan.READS)
     report = _planned(facts, given or _ask(facts, voice), voice.language)
-    return carried_out(report, options, lambda stage, how: change(fleet, ha_plan.procedure(stage), how))
+    return carried_out(
+        report, options, lambda stage, stage_options: change(fleet, ha_plan.procedure(stage), stage_options)
+    )
 
 
 def _ask(facts: ClusterFacts, voice: HaVoice) -> HaAnswers:
     guests = ha_plan.offered(facts)
-    managed = [one for one in guests if ha_plan.is_managed(facts, one)]
+    managed = [guest for guest in guests if ha_plan.is_managed(facts, guest)]
     voice.introduce(facts.cluster, guests, managed)
-    left = [one for one in guests if one not in managed and one.state is GuestState.RUNNING]
-    proposal = ",".join(str(one.vmid) for one in left or managed)
-    said = HaAnswers(voice.ask_guests(proposal, lambda text: ha_plan.chosen(facts, text)))
-    chosen = ha_plan.chosen(facts, said.guests)
-    new = [one for one in chosen if one not in managed]
-    off = [one for one in new if one.state is GuestState.STOPPED]
-    said = replace(said, start=bool(off) and voice.ask_start(off), restarts=voice.ask_restarts() if new else 1)
+    unmanaged = [guest for guest in guests if guest not in managed and guest.state is GuestState.RUNNING]
+    proposal = ",".join(str(guest.vmid) for guest in unmanaged or managed)
+    answers = HaAnswers(voice.ask_guests(proposal, lambda text: ha_plan.chosen(facts, text)))
+    chosen = ha_plan.chosen(facts, answers.guests)
+    new = [guest for guest in chosen if guest not in managed]
+    stopped = [guest for guest in new if guest.state is GuestState.STOPPED]
+    answers = replace(
+        answers, start=bool(stopped) and voice.ask_start(stopped), restarts=voice.ask_restarts() if new else 1
+    )
     if len(chosen) > 1 and ha_plan.knows_rules(facts):
-        said = replace(said, together=voice.ask_together(lambda text: _fits(facts, said, together=text)))
-        said = replace(said, apart=voice.ask_apart(lambda text: _fits(facts, said, apart=text)))
-    said = replace(said, prefer=voice.ask_nodes(lambda text: _fits(facts, said, prefer=text)))
-    if (restrictable := ha_plan.restrictable(facts, said)) and voice.ask_restrict_to_replicas(restrictable):
-        said = replace(said, restrict_to_replicas=restrictable)
-    return replace(said, shutdown=voice.ask_shutdown(ha_plan.policy(facts), ha_plan.POLICIES))
+        answers = replace(answers, together=voice.ask_together(lambda text: _fits(facts, answers, together=text)))
+        answers = replace(answers, apart=voice.ask_apart(lambda text: _fits(facts, answers, apart=text)))
+    answers = replace(answers, prefer=voice.ask_nodes(lambda text: _fits(facts, answers, prefer=text)))
+    if (restrictable := ha_plan.restrictable(facts, answers)) and voice.ask_restrict_to_replicas(restrictable):
+        answers = replace(answers, restrict_to_replicas=restrictable)
+    return replace(answers, shutdown=voice.ask_shutdown(ha_plan.policy(facts), ha_plan.POLICIES))
 
 
 def _fits(facts: ClusterFacts, said: HaAnswers, **more: str) -> None:
-    """Raise UsageError or Refused where one more answer does not fit those before it."""
+    """Raise UsageError or Refused if one more answer conflicts with the earlier answers."""
     ha_plan.require_fit(facts, replace(said, **{name: (text,) for name, text in more.items()}))  # type: ignore[arg-type]
 
 
@@ -65,7 +69,7 @@ def _planned(facts: ClusterFacts, said: HaAnswers, language: str) -> HaWizardRep
         answers=said,
         practices=ha_checks.practices(found),
         losses=losses,
-        stages=tuple(HaStageResult(one, StageOutcome.WOULD) for one in intended.stages),
+        stages=tuple(HaStageResult(stage, StageOutcome.WOULD) for stage in intended.stages),
         by_hand=ha_plan.by_hand(facts, said),
         findings=found,
         refusals=refusals,

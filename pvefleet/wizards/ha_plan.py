@@ -30,28 +30,28 @@ READS = (
     *(Section.REPLICATION_CONFIG, Section.ROOM),
 )
 POLICIES = ("conditional", "freeze", "failover", "migrate")
-"""What Proxmox VE can do with a node's guests when it is shut down or rebooted."""
+"""The HA shutdown policies, which decide what happens to a node's guests on a shutdown or reboot."""
 _MOST_NAMED = 3
 _ADD, _ADD_RULE, _ADD_GROUP = "ha.add", "ha.add-rule", "ha.add-group"
 
 
 @dataclass(frozen=True, slots=True)
 class Intention:
-    """What is to be done, and the facts as they would be afterwards."""
+    """The planned stages, and the facts as they would be afterwards."""
 
     stages: tuple[HaStage, ...]
     then: ClusterFacts
 
 
 def offered(facts: ClusterFacts) -> tuple[Guest, ...]:
-    """Return the guests that can be under HA."""
-    return tuple(one for one in guest_inventory(facts).guests if not _is_template(one))
+    """Return the guests that can become HA resources."""
+    return tuple(guest for guest in guest_inventory(facts).guests if not _is_template(guest))
 
 
 def chosen(facts: ClusterFacts, text: str) -> tuple[Guest, ...]:
-    """Return the guests that a selector means; raise UsageError for one that HA cannot start."""
+    """Return the guests that match a selector. Raise UsageError for a template, which HA cannot start."""
     guests = choose(facts, parse(text)).guests
-    templates = [str(one.vmid) for one in guests if _is_template(one)]
+    templates = [str(guest.vmid) for guest in guests if _is_template(guest)]
     if templates:
         raise UsageError(f"templates cannot be HA resources: {', '.join(templates)}")
     return guests
@@ -62,50 +62,52 @@ def _is_template(guest: Guest) -> bool:
 
 
 def is_managed(facts: ClusterFacts, guest: Guest) -> bool:
-    """Is a guest under HA already?"""
+    """Check whether a guest is already an HA resource."""
     return sid_of(guest) in (view_of(facts).resources or {})
 
 
 def knows_rules(facts: ClusterFacts) -> bool:
-    """Can guests be kept together or apart? Proxmox VE 8 has groups of nodes alone."""
+    """Check whether the cluster supports affinity rules. Proxmox VE 8 has only HA groups."""
     return view_of(facts).all_know_rules is not False
 
 
 def policy(facts: ClusterFacts) -> str:
-    """Return what becomes now of a node's guests when it is shut down."""
+    """Return the current HA shutdown policy."""
     files = view_of(facts).files
     return files.options.shutdown_policy if files else POLICIES[0]
 
 
 def intention(facts: ClusterFacts, answers: HaAnswers) -> Intention:
-    """Return the commands that are left to do, in order; raise UsageError or Refused where answers do not fit."""
+    """Return the stages that remain to be run, in order. Raise UsageError or Refused for invalid answers."""
     if answers.shutdown not in ("", *POLICIES):
         raise UsageError(f"shutdown must be one of {', '.join(POLICIES)}, not {answers.shutdown!r}")
-    guests, there = chosen(facts, answers.guests), view_of(facts)
-    if there.resources is None:
+    guests, current = chosen(facts, answers.guests), view_of(facts)
+    if current.resources is None:
         raise Refused("the HA resource configuration could not be read")
-    new = [one for one in guests if sid_of(one) not in (there.resources or {})]
-    found = [_added(new, answers)] if new else []
-    for one in found:
-        procedure(one)
+    new = [guest for guest in guests if sid_of(guest) not in (current.resources or {})]
+    planned = [_added(new, answers)] if new else []
+    for add_stage in planned:
+        procedure(add_stage)
     runs = {GuestState.RUNNING: "started"}
-    facts = with_guests(facts, [(one, "started" if answers.start else runs.get(one.state, "stopped")) for one in new])
-    # Rules among guests come first: where there is one, all nodes are alike.
+    facts = with_guests(
+        facts, [(guest, "started" if answers.start else runs.get(guest.state, "stopped")) for guest in new]
+    )
+    # Resource affinity rules come first, because their guests require all nodes to have the same priority.
     wanted = [(HaStageKind.TOGETHER, text) for text in answers.together]
     wanted += [(HaStageKind.APART, text) for text in answers.apart]
-    for kind, whom in wanted:
-        facts, stage = _ruled(facts, there, kind, chosen(facts, whom), "")
-        found += [stage] if stage else []
-    selectors = (_preferred(text, answers.guests) for text in answers.prefer)
-    preferences = [(chosen(facts, whom), nodes) for whom, nodes in selectors]
-    facts, stages, restricted = _restricted(facts, there, answers.restrict_to_replicas, preferences)
-    found += stages
+    for kind, selector in wanted:
+        facts, stage = _ruled(facts, current, kind, chosen(facts, selector), "")
+        planned += [stage] if stage else []
+    parsed = (_preferred(text, answers.guests) for text in answers.prefer)
+    preferences = [(chosen(facts, selector), nodes) for selector, nodes in parsed]
+    facts, stages, restricted = _restricted(facts, current, answers.restrict_to_replicas, preferences)
+    planned += stages
     for preferring, nodes in preferences:
         # A guest can be in only one node affinity rule, and the strict rule already has its preference.
         if others := [guest for guest in preferring if guest.vmid not in restricted]:
-            facts, stage = _ruled(facts, there, HaStageKind.PREFER, others, nodes)
-            found += [stage] if stage else []
-    return Intention(tuple(found), facts)
+            facts, stage = _ruled(facts, current, HaStageKind.PREFER, others, nodes)
+            planned += [stage] if stage else []
+    return Intention(tuple(planned), facts)
 
 
 def restrictable(facts: ClusterFacts, answers: HaAnswers) -> str:
@@ -126,31 +128,31 @@ def _restricted(
     for guests, nodes in partly_replicated(facts, choose(facts, parse(selector)).guests) if selector else ():
         preferred = next((text for preferring, text in preferences if any(guest in preferring for guest in guests)), "")
         try:
-            then, stage = _ruled(facts, there, HaStageKind.REPLICAS, guests, ranked(facts, nodes, preferred))
+            updated, stage = _ruled(facts, there, HaStageKind.REPLICAS, guests, ranked(facts, nodes, preferred))
         except Refused:
             # Rules and groups cannot be changed during an upgrade from Proxmox VE 8.
             continue
         resources = view_of(facts).resources or {}
         has_group = any(resources[sid_of(guest)].group for guest in guests)
-        if stage and (has_group or any(conflict_findings(view_of(facts), view_of(then)))):
+        if stage and (has_group or any(conflict_findings(view_of(facts), view_of(updated)))):
             continue
-        facts = then
+        facts = updated
         stages += [stage] if stage else []
         restricted.update(guest.vmid for guest in guests)
     return facts, stages, restricted
 
 
 def require_fit(facts: ClusterFacts, answers: HaAnswers) -> None:
-    """Raise UsageError or Refused where answers do not fit the cluster, or ask for what HA would not follow."""
-    then = intention(facts, answers).then
-    for one in conflict_findings(view_of(facts), view_of(then)):
-        raise UsageError(one.message, hint=one.evidence[0])
+    """Raise UsageError or Refused if the answers do not fit the cluster, or lead to rules that HA would ignore."""
+    projected = intention(facts, answers).then
+    for finding in conflict_findings(view_of(facts), view_of(projected)):
+        raise UsageError(finding.message, hint=finding.evidence[0])
 
 
 def _preferred(text: str, everybody: str) -> tuple[str, str]:
-    """Return whom a preference is about, and the nodes."""
-    whom, _, nodes = text.rpartition("=")
-    return whom or everybody, nodes
+    """Split a preference into its guest selector, which defaults to *everybody*, and its nodes."""
+    selector, _, nodes = text.rpartition("=")
+    return selector or everybody, nodes
 
 
 def _added(guests: Sequence[Guest], answers: HaAnswers) -> HaStage:
@@ -162,25 +164,25 @@ def _added(guests: Sequence[Guest], answers: HaAnswers) -> HaStage:
 def _ruled(
     facts: ClusterFacts, there: HaView, kind: HaStageKind, guests: Sequence[Guest], nodes: str
 ) -> tuple[ClusterFacts, HaStage | None]:
-    """Return the facts with a rule or group, and the command for it; None where it is there already."""
+    """Return the facts with a new rule or group, and the stage that adds it, which is None if it already exists."""
     together, apart, strict = kind is HaStageKind.TOGETHER, kind is HaStageKind.APART, kind is HaStageKind.REPLICAS
     if (together or apart) and len(guests) == 1:
         message = f"a resource affinity rule needs at least two guests, but only {guests[0].vmid} was given"
         raise UsageError(message, hint="separate the guests with commas")
-    view, named = view_of(facts), [str(one.vmid) for one in guests][:_MOST_NAMED]
+    view, named = view_of(facts), [str(guest.vmid) for guest in guests][:_MOST_NAMED]
     name = "-".join((kind, *named))
-    wish = rules_command.wish(guests=_numbers(guests), prefer=nodes, together=together, apart=apart, strict=strict)
+    request = rules_command.wish(guests=_numbers(guests), prefer=nodes, together=together, apart=apart, strict=strict)
     if knows_rules(facts):
         require_rules(there, name)
-        settings, known = wished_rule(facts, view, name, wish, None), rules(there)
-    elif wish.affinity:
+        settings, known = wished_rule(facts, view, name, request, None), rules(there)
+    elif request.affinity:
         hint = "omit together and apart until every node runs Proxmox VE 9"
         raise Refused("Proxmox VE 8 does not support resource affinity rules", hint=hint)
     else:
         require_groups(there, name)
-        settings, known = wished_group(facts, wish, None), groups(there)
-    name, is_there = _free(name, settings, known)
-    if not is_there:
+        settings, known = wished_group(facts, request, None), groups(there)
+    name, exists = _free(name, settings, known)
+    if not exists:
         sids = tuple(map(sid_of, guests))
         facts = with_rule(facts, name, settings) if settings.guests else with_members(facts, name, settings, sids)
     options: dict[str, str | None] = {"guests": _numbers(guests), "prefer": nodes}
@@ -189,11 +191,11 @@ def _ruled(
     elif not nodes:
         options[kind] = None
     task = _ADD_RULE if settings.guests else _ADD_GROUP
-    return facts, None if is_there else _stage(kind, task, name, options)
+    return facts, None if exists else _stage(kind, task, name, options)
 
 
 def _free(name: str, settings: RuleSettings, known: Mapping[str, RuleSettings]) -> tuple[str, bool]:
-    """Return a name that is free, or that of just such a rule, and whether that is so."""
+    """Return an unused name or the name of an identical rule, and whether that rule already exists."""
     tried, number = name, 2
     while tried in known and known[tried] != settings:
         tried, number = f"{name}-{number}", number + 1
@@ -202,34 +204,38 @@ def _free(name: str, settings: RuleSettings, known: Mapping[str, RuleSettings]) 
 
 def _stage(kind: HaStageKind, task: str, name: str, options: Mapping[str, str | None]) -> HaStage:
     given = [(option, value or "") for option, value in options.items() if value != ""]
-    words = [name] if name else [given[0][1]]
+    arguments = [name] if name else [given[0][1]]
     for option, value in given if name else given[1:]:
-        words += [f"--{option.replace('_', '-')}", *([value] if value else [])]
-    return HaStage(kind, task, name, tuple(given), f"{PROGRAM} {shlex.join([task, *words])}")
+        arguments += [f"--{option.replace('_', '-')}", *([value] if value else [])]
+    return HaStage(kind, task, name, tuple(given), f"{PROGRAM} {shlex.join([task, *arguments])}")
 
 
 def _numbers(guests: Sequence[Guest]) -> str:
-    return ",".join(str(one.vmid) for one in guests)
+    return ",".join(str(guest.vmid) for guest in guests)
 
 
 def procedure(stage: HaStage) -> Procedure[Any]:
-    """Return the procedure that a stage's command stands for."""
+    """Return the procedure of a stage's command."""
     options = dict(stage.options)
     if stage.task == _ADD:
         restarts = options.get("max_restart")
         return guests_command.add(options["guests"], state=options.get("state", ""), max_restart=restarts)
-    wish = rules_command.wish(
+    request = rules_command.wish(
         guests=options["guests"],
         prefer=options.get("prefer", ""),
         together="together" in options,
         apart="apart" in options,
         strict="strict" in options,
     )
-    return rules_command.add(stage.name, wish) if stage.task == _ADD_RULE else rules_command.add_group(stage.name, wish)
+    return (
+        rules_command.add(stage.name, request)
+        if stage.task == _ADD_RULE
+        else rules_command.add_group(stage.name, request)
+    )
 
 
 def by_hand(facts: ClusterFacts, answers: HaAnswers) -> tuple[str, ...]:
-    """Return what no task does."""
+    """Return the native commands that the operator must run, because pvefleet has no command for them."""
     if answers.shutdown in ("", policy(facts)):
         return ()
     return (f"On {view_of(facts).speaker}: pvesh set /cluster/options --ha shutdown_policy={answers.shutdown}",)

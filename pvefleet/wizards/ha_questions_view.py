@@ -1,4 +1,4 @@
-"""What ``ha.wizard`` asks, on standard error, in words for somebody who has never used HA."""
+"""The questions of ``ha.wizard``, worded for an operator who has never used HA."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pvefleet.views.untrusted_text import one_line
 from pvefleet.wizards.questions_view import Voice, WrongAnswerError, number, one_of, yes_or_no
 
 Check = Callable[[str], object]
-"""Raises UsageError or Refused where a text does not fit the cluster."""
+"""Raises UsageError or Refused if an answer does not fit the cluster."""
 
 _BLANKS = re.compile(r"[;\s]+")
 _MOST_TRIES = 10
@@ -26,17 +26,18 @@ class HaVoice(Voice):
     """The questions of ``ha.wizard``."""
 
     def introduce(self, cluster: str, guests: Sequence[Guest], managed: Sequence[Guest]) -> None:
-        """Say what this is, and which guests there are."""
+        """Print the wizard's purpose and the list of guests."""
         purpose = _("This wizard sets up HA, which restarts guests on another node when their node fails.")
         self._introduce(purpose, cluster)
-        under = {one.vmid for one in managed}
-        for one in guests:
-            line = f"  {one.vmid} {one.name or ''} ({one.node}, {one.state}{', HA' if one.vmid in under else ''})"
+        ha_ids = {guest.vmid for guest in managed}
+        for guest in guests:
+            marker = ", HA" if guest.vmid in ha_ids else ""
+            line = f"  {guest.vmid} {guest.name or ''} ({guest.node}, {guest.state}{marker})"
             console(sys.stderr).print(one_line(line), markup=False, highlight=False)
         console(sys.stderr).print()
 
     def ask_guests(self, proposal: str, check: Check) -> str:
-        """Ask who is to be under HA."""
+        """Ask which guests HA should manage."""
         return self._ask(
             _("Which guests should HA manage?"),
             _(
@@ -49,16 +50,16 @@ class HaVoice(Voice):
         )
 
     def ask_start(self, off: Sequence[Guest]) -> bool:
-        """Ask whether those are started that are off."""
+        """Ask whether to start the stopped guests."""
         return self._ask(
             _("These guests are stopped: {names}. Start them? [y/N]"),
             _("If you answer n, HA keeps the guests stopped until you start them.\nRecommended: n.\nExample: n"),
             yes_or_no,
-            names=", ".join(str(one.vmid) for one in off),
+            names=", ".join(str(guest.vmid) for guest in off),
         )
 
     def ask_restarts(self) -> int:
-        """Ask how often a start is tried again."""
+        """Ask how often HA should retry a failed start."""
         return self._ask(
             _("How many times should HA retry a failed start on the same node?"),
             _(
@@ -96,7 +97,7 @@ class HaVoice(Voice):
         )
 
     def ask_together(self, check: Check) -> tuple[str, ...]:
-        """Ask who has to be on one node."""
+        """Ask which guests must run on the same node."""
         return self._ask(
             _("Which guests must run on the same node (Enter: none)?"),
             _(
@@ -107,7 +108,7 @@ class HaVoice(Voice):
         )
 
     def ask_apart(self, check: Check) -> tuple[str, ...]:
-        """Ask who must not be on one node."""
+        """Ask which guests must run on different nodes."""
         return self._ask(
             _("Which guests must run on different nodes (Enter: none)?"),
             _(
@@ -119,7 +120,7 @@ class HaVoice(Voice):
         )
 
     def ask_shutdown(self, now: str, known: Sequence[str]) -> str:
-        """Ask what becomes of a node's guests when it is shut down."""
+        """Ask for the HA shutdown policy."""
         self._begin(_("The HA shutdown policy decides what happens to guests when you shut down or reboot their node."))
         return self._ask(
             _("Shutdown policy (Enter keeps the current one)?"),
@@ -136,7 +137,7 @@ class HaVoice(Voice):
 
 
 def _checked(typed: str, check: Check) -> str:
-    """Return what was typed, once it fits the cluster."""
+    """Return the answer if it passes *check*, else raise WrongAnswerError."""
     try:
         check(typed)
     except (UsageError, Refused) as error:

@@ -1,4 +1,4 @@
-"""``ha.wizard``: what was answered, what would happen then, what is to be done, and what became of it."""
+"""The report of ``ha.wizard``: the answers, the simulated node failures, and the stages with their outcomes."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from pvefleet.wizards.report import Result
 
 @dataclass(frozen=True, slots=True)
 class HaAnswers:
-    """What the wizard has to know; a file of answers has these keys.
+    """The answers to the wizard's questions. An answers file has these keys.
 
     Attributes:
-        guests: those that are to be under HA: ``104,105,web*,@tag-prod``.
-        start: are those that are off to be started?
-        restarts: so many more tries to start one on its node.
-        prefer: where they are to be, the best node first: ``pve03,pve01`` for all, ``104,105=pve03`` for some.
-        together, apart: guests that are to be on one node, or on different ones: ``104,105`` each.
-        shutdown: what becomes of a node's guests when it is shut down or rebooted; empty: as it is.
+        guests: a selector for the guests that HA should manage: ``104,105,web*,@tag-prod``.
+        start: whether to start the guests that are stopped.
+        restarts: how often HA retries a failed start on the same node.
+        prefer: the preferred nodes, best first: ``pve03,pve01`` for all guests, or ``104,105=pve03`` for some.
+        together, apart: sets of guests that must run on the same node, or on different nodes, each as ``104,105``.
+        shutdown: the HA shutdown policy; empty keeps the current policy.
         restrict_to_replicas: the guests that HA may run only on nodes that have their disks or replicas; empty: none.
     """
 
@@ -47,7 +47,7 @@ class Practice(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class PracticePoint:
-    """One of them, and whether nothing speaks against it."""
+    """One item of the checklist, and whether it has passed."""
 
     practice: Practice
     well: bool
@@ -55,11 +55,11 @@ class PracticePoint:
 
 @dataclass(frozen=True, slots=True)
 class NodeLoss:
-    """What would become of the guests under HA if one node were lost: an estimate.
+    """The estimated outcome for the HA resources if one node fails.
 
     Attributes:
-        restarted: those that are started on other nodes, ``GUEST -> NODE`` each.
-        down: those that stay down, ``GUEST: why`` each.
+        restarted: the guests that are recovered on other nodes, each as ``GUEST -> NODE``.
+        down: the guests that stay down, each as ``GUEST: reason``.
     """
 
     node: str
@@ -82,11 +82,11 @@ class HaStage:
     """One command that the wizard runs.
 
     Attributes:
-        kind: what it does.
+        kind: what the command does.
         task: ``ha.add``, ``ha.add-rule`` or ``ha.add-group``.
-        name: of the rule or group; empty for ``ha.add``.
-        options: its options, in the words of the command line; an empty value is a flag.
-        command: what an operator would type for it.
+        name: the name of the rule or group; empty for ``ha.add``.
+        options: the command's options as name and value; an empty value is a flag.
+        command: the equivalent command line.
     """
 
     kind: HaStageKind
@@ -98,26 +98,26 @@ class HaStage:
 
 @dataclass(frozen=True, slots=True)
 class HaStageResult(Result):
-    """What became of one stage: of the *run* it was, and *why* it stopped; empty where there is none."""
+    """The outcome of one stage, with the id of its *run* and *why* it stopped. Each is empty if it does not apply."""
 
     stage: HaStage
 
 
 @dataclass(frozen=True, slots=True)
 class HaWizardReport:
-    """What the wizard found, was told and did.
+    """The checks, answers and stages of ``ha.wizard``.
 
     Attributes:
-        cluster: its name in hosts.toml.
-        language: of the tables and questions.
-        answers: as given or as typed.
-        practices: what HA needs of the cluster.
-        losses: what would happen afterwards if each node were lost.
-        stages: in order; empty where all is so already.
-        by_hand: what is left to type on a node, as no task does it.
-        findings: what speaks against it, the worst first.
-        refusals: those of them that stand in the way, by ``CODE:SUBJECT``.
-        exit_code: 0 done or planned; 3 refused, nothing changed; 20 or 21 a stage broke off.
+        cluster: the cluster's name in hosts.toml.
+        language: the language of the questions and tables.
+        answers: the answers from the file or from the prompts.
+        practices: the checklist of what HA needs from the cluster.
+        losses: for each node, what would happen if it failed after the changes.
+        stages: the stages in order; empty if everything is already configured.
+        by_hand: commands that the operator must run on a node, because pvefleet has no command for them.
+        findings: the results of the pre-checks, most severe first.
+        refusals: the findings that block the plan, as ``CODE:SUBJECT``.
+        exit_code: 0 done or planned; 3 refused, nothing changed; 20 or 21 a stage stopped midway.
         starts: the stopped guests that HA starts once they are added.
         moves: the guests that HA moves because of the new rules, ``GUEST -> NODE`` each.
     """

@@ -1,4 +1,4 @@
-"""``ha.wizard``: what the cluster lacks for HA, the commands, and what would happen then if a node were lost."""
+"""Print the report of ``ha.wizard``."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _KINDS = {
 
 
 def print_ha_wizard(report: HaWizardReport, console: Console) -> None:
-    """Print what HA needs, the stages with what became of them, the losses, and what speaks against it."""
+    """Print the checklist, the stages with their outcomes, the simulated node failures, and the findings."""
     say = translator(report.language)
     finished = has_run(report.stages)
     if not finished:
@@ -49,7 +49,7 @@ def print_ha_wizard(report: HaWizardReport, console: Console) -> None:
     console.print(Text(say(_("Estimated outcome if a node fails after these changes:")), "title"))
     for loss in report.losses:
         lines = [Text(", ".join(loss.restarted))] if loss.restarted else []
-        lines += [Text(say(_("{} stays down: {}")).format(*one.split(": ", 1)), "bad") for one in loss.down]
+        lines += [Text(say(_("{} stays down: {}")).format(*line.split(": ", 1)), "bad") for line in loss.down]
         lines = lines or [Text(say(_("no HA resource needs recovery")))]
         print_led(f"{loss.node}: ", "", Text("\n").join(lines), console)
     console.print()

@@ -1,4 +1,4 @@
-"""How every wizard asks: on standard error, each question with an explanation, until an answer fits."""
+"""The prompts that all wizards share. Each goes to standard error, has a help text, and repeats until it is valid."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _YES = {"y": True, "yes": True, "o": True, "oui": True, "n": False, "no": False,
 
 
 class WrongAnswerError(ValueError):
-    """What was typed is no answer; the text says why, and *names* fill its gaps."""
+    """An answer is invalid. *text* is the translatable reason, and *names* are the values of its placeholders."""
 
     def __init__(self, text: str, **names: object) -> None:
         super().__init__(text)
@@ -27,7 +27,7 @@ class WrongAnswerError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Voice:
-    """A wizard as somebody at a terminal hears it."""
+    """Asks a wizard's questions on the terminal, in one language."""
 
     language: str
 
@@ -35,18 +35,18 @@ class Voice:
         console(sys.stderr).print(translator(self.language)(text).format(**names))
 
     def _begin(self, text: str) -> None:
-        """Say what the next question is about."""
+        """Print the introduction to the next question."""
         console(sys.stderr).print()
         self._say(text)
 
     def _ask(
         self, question: str, explained: str, read: Callable[[str], T], *, proposal: str = "", **names: object
     ) -> T:
-        """Ask until *read* takes what was typed; nothing typed is what is proposed, and ``?`` has it *explained*."""
-        asked = translator(self.language)(question).format(**names)
-        asked += f" [{proposal}] " if proposal else " "
+        """Ask until *read* accepts the answer. An empty answer means *proposal*, and ``?`` prints *explained*."""
+        prompt = translator(self.language)(question).format(**names)
+        prompt += f" [{proposal}] " if proposal else " "
         while True:
-            typed = ask_text(asked)
+            typed = ask_text(prompt)
             if typed == "?":
                 self._say(explained, **names)
                 continue
@@ -56,14 +56,14 @@ class Voice:
                 self._say(wrong.text, **wrong.names)
 
     def _introduce(self, purpose: str, cluster: str) -> None:
-        """Say what this is, and how to answer."""
+        """Print the wizard's purpose and how to answer."""
         self._say(purpose)
         self._say(_("No changes are made until you have seen and confirmed the whole plan."))
         self._say(_("Press Enter to accept the default in brackets, or type ? for help."))
         self._say(_("Cluster: {name}"), name=cluster)
 
     def agrees(self) -> bool:
-        """Ask for the one consent."""
+        """Ask for the single confirmation that covers all stages."""
         console(sys.stderr).print()
         return self._ask(
             _("Run these commands? [y/N]"),
@@ -77,21 +77,21 @@ class Voice:
 
 
 def yes_or_no(typed: str) -> bool:
-    """Return whether that was a yes; Enter is a no."""
+    """Return whether the answer is yes. An empty answer means no."""
     if typed.lower() not in _YES:
         raise WrongAnswerError(_("Type y for yes or n for no."))
     return _YES[typed.lower()]
 
 
 def number(typed: str, least: int, most: int) -> int:
-    """Return a number within these bounds."""
+    """Parse an integer from *least* to *most*."""
     if not (typed.isascii() and typed.isdecimal() and least <= int(typed) <= most):
         raise WrongAnswerError(_("Enter a number from {least} to {most}."), least=least, most=most)
     return int(typed)
 
 
 def one_of(typed: str, known: Sequence[str]) -> str:
-    """Return what was typed, if it is one of those."""
+    """Return the answer if it is one of *known*, else raise WrongAnswerError."""
     if typed not in known:
         raise WrongAnswerError(
             _("{name} is not a valid choice. Choose from: {known}."), name=typed, known=", ".join(known)

@@ -1,4 +1,4 @@
-"""What every wizard tells of the commands that it runs."""
+"""The outcome of a stage, which is one of the commands that a wizard runs."""
 
 from __future__ import annotations
 
@@ -8,22 +8,22 @@ from typing import Any
 
 
 class StageOutcome(StrEnum):
-    """What became of a stage."""
+    """The outcome of a stage."""
 
     WOULD = "would"
-    """A plan, or nobody has agreed."""
+    """The stage is only planned, or has not been confirmed."""
     DONE = "done"
     REFUSED = "refused"
-    """Nothing of it was changed."""
+    """The stage was refused and changed nothing."""
     BROKEN_OFF = "broken-off"
-    """It stopped midway: its run says how to go on."""
+    """The stage stopped midway. Its run shows how to continue."""
     WAITS = "waits"
-    """A stage before it did not get to its end."""
+    """The stage was not started, because an earlier stage did not complete."""
 
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What became of one stage: of the *run* it was, and *why* it stopped; empty where there is none."""
+    """The outcome of one stage, with the id of its *run* and *why* it stopped. Each is empty if it does not apply."""
 
     stage: Any
     outcome: StageOutcome

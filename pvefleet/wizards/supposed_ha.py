@@ -1,4 +1,4 @@
-"""A cluster as it would look with other guests and rules under HA: for whatever judges one by its facts."""
+"""Simulate additional HA resources and rules in the facts, so that the usual checks can evaluate them."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from pvefleet.ha.rule_settings import RuleSettings, with_group, with_rules
 
 
 def view_of(facts: ClusterFacts) -> HaView:
-    """Return HA as one picture."""
+    """Return the merged HA state of the cluster."""
     return ha_view(facts, membership(facts))
 
 
 def with_guests(facts: ClusterFacts, guests: Iterable[tuple[Guest, str]]) -> ClusterFacts:
-    """Return the facts with these guests under HA as well, each with the state that is wanted of it."""
+    """Return the facts with *guests* added as HA resources, each with its requested state."""
     view = view_of(facts)
     new = {
         sid_of(guest): HaResource(sid_of(guest), sid_of(guest)[:2], guest.vmid, state, None, None, None, None, "")
@@ -36,12 +36,12 @@ def with_rule(facts: ClusterFacts, name: str, settings: RuleSettings) -> Cluster
 
 
 def with_members(facts: ClusterFacts, name: str, settings: RuleSettings, sids: tuple[str, ...]) -> ClusterFacts:
-    """Return the facts with one more group, and its guests in it."""
+    """Return the facts with one more group, which contains the resources *sids*."""
     return _written(facts, with_group(facts, view_of(facts), name, settings, dict.fromkeys(sids, name)))
 
 
 def _written(facts: ClusterFacts, view: HaView) -> ClusterFacts:
-    """Return the facts as if every node's copy of HA's files said what *view* does."""
+    """Return the facts with the HA configuration on every node replaced by that of *view*."""
     nodes = []
     for node in facts.nodes:
         files = node.ha.files.value if node.ha else None

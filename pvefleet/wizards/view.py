@@ -1,4 +1,4 @@
-"""What all wizards show: a checklist, and the commands with what became of each."""
+"""The output that all wizards share: a checklist, and the stages with their outcomes."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ _OUTCOMES = {
 
 
 def print_checklist(cluster: str, points: Iterable[tuple[str, bool]], console: Console, say: Say) -> None:
-    """Print each point with whether all is well with it."""
+    """Print each item of the checklist, ticked if it has passed."""
     console.print(Text.assemble((say(_("Cluster")), "title"), f"  {cluster}"))
     console.print()
-    for text, well in points:
-        console.print(Text.assemble(("[x]", "good") if well else ("[ ]", "bad"), " ", say(text)))
+    for text, passed in points:
+        console.print(Text.assemble(("[x]", "good") if passed else ("[ ]", "bad"), " ", say(text)))
     console.print()
 
 
@@ -37,7 +37,7 @@ def has_run(stages: Sequence[Result]) -> bool:
 
 
 def print_stages(stages: Sequence[Result], kinds: Mapping[Any, str], console: Console, say: Say) -> None:
-    """Print the commands, and how to go on with one that broke off."""
+    """Print the stages, and the command that resumes an interrupted stage."""
     for number, result in enumerate(stages, 1):
         outcome, style = _OUTCOMES[result.outcome]
         ended = ("  " + say(outcome), style) if outcome else ""
