@@ -174,9 +174,8 @@ class ArmHa(_SwitchHa):
     def operator_statements(self) -> Mapping[str, OperatorStatement]:
         return {node: OperatorStatement(sentence(node), how) for node, how in self.off}
 
-    @property
-    def confirmation(self) -> str:
-        """The text that the operator must type to confirm that the nodes are off."""
+    def confirmation_text(self, premise: Premise | None) -> str:  # noqa: ARG002
+        """Return the text that the operator must type to confirm that the nodes are off."""
         return ", ".join(sentence(node) for node, _ in self.off)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002

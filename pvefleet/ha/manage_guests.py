@@ -262,9 +262,8 @@ class DisableGuests(_ManageGuests):
     name: ClassVar[str] = "ha.disable"
     depends_on: ClassVar[tuple[str, ...]] = ("guest_processes",)
 
-    @property
-    def afterwards(self) -> tuple[str, ...]:
-        """The reminder that the resources stay ignored until they are enabled again."""
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:  # noqa: ARG002
+        """Remind the operator that the resources stay ignored until they are enabled again."""
         return (f"HA does not restart or recover these guests until you run: {PROGRAM} ha.enable {self.guests}",)
 
     def title(self, names: str) -> str:

@@ -84,9 +84,8 @@ class RecoverGuest(Procedure[Premise]):
         """Return the summary with the guest's name."""
         return _SUMMARIES[self.way].format(premise.shown)
 
-    @property
-    def afterwards(self) -> tuple[str, ...]:
-        """The command that starts the guest again, if the method leaves it stopped."""
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:  # noqa: ARG002
+        """Explain how to start the guest again, if the method leaves it stopped."""
         if self.way != STOP:
             return ()
         return (f"When the cause is fixed, start the guest: {PROGRAM} ha.set {self.guest} --state started",)
