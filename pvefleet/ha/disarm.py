@@ -14,6 +14,7 @@ from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.evidence.checks import sentence
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -44,7 +45,7 @@ class Premise:
     used: bool
     disarmed: bool
     frozen: tuple[str, ...] = ()
-    services: tuple[str, ...] = ()
+    services: tuple[str, ...] = field(default=(), metadata=stored_as("services"))
     waiting: tuple[str, ...] = ()
     promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
 
@@ -132,7 +133,7 @@ class ArmHa(_SwitchHa):
     name: ClassVar[str] = "ha.arm"
     reads: ClassVar[frozenset[Section]] = _SwitchHa.reads | guest_state.READS | {Section.EVIDENCE}
 
-    off: tuple[tuple[str, str], ...] = ()
+    off: tuple[tuple[str, str], ...] = field(default=(), metadata=stored_as("off"))
 
     @property
     def summary(self) -> str:

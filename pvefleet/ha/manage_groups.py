@@ -12,6 +12,7 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -134,7 +135,7 @@ class AddGroup(_ManageGroup):
 
     name: ClassVar[str] = "ha.add-group"
 
-    wish: RuleWish
+    wish: RuleWish = field(metadata=stored_as("wish"))
 
     @property
     def summary(self) -> str:
@@ -157,7 +158,7 @@ class SetGroup(_ManageGroup):
 
     name: ClassVar[str] = "ha.set-group"
 
-    wish: RuleWish
+    wish: RuleWish = field(metadata=stored_as("wish"))
 
     @property
     def summary(self) -> str:

@@ -12,6 +12,7 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -45,7 +46,7 @@ class Premise:
     through: str
     before: RuleSettings | None
     after: RuleSettings | None
-    strange: tuple[str, ...] = ()
+    strange: tuple[str, ...] = field(default=(), metadata=stored_as("strange"))
     promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
 
 
@@ -147,7 +148,7 @@ def conflict_findings(now: HaView, then: HaView, rule: str = "") -> Iterator[Fin
 class _WriteRule(_ManageRule):
     """The base class of procedures that create or change a rule."""
 
-    wish: RuleWish
+    wish: RuleWish = field(metadata=stored_as("wish"))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Also yield a finding if the operator ranked the nodes but they must all get the same priority."""

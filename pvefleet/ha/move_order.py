@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from pvefleet.cluster.ha_status import RuleKind
@@ -13,6 +13,7 @@ from pvefleet.cluster.verdict import Verdict
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import GUEST_IN_THE_WAY, GUESTS_GO_ALONG, HA_TAKES_NO_ORDERS, HA_WOULD_MOVE_IT_BACK
@@ -49,7 +50,7 @@ class Premise:
     pve_name: str
     along: tuple[str, ...]
     state: str
-    home: str = ""
+    home: str = field(default="", metadata=stored_as("home"))
     stopped_along: tuple[str, ...] | None = None
 
     def promises(self, node: str) -> tuple[GuestPromise, ...]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
@@ -15,6 +15,7 @@ from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -60,7 +61,7 @@ class Premise:
     vmid: int
     before: HaSettings
     running: bool
-    astray: bool
+    astray: bool = field(metadata=stored_as("astray"))
     rules: tuple[RuleChange, ...] = ()
 
 

@@ -7,7 +7,7 @@ a resource affinity rule on one of the guests forbids different priorities, all 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from pvefleet.cluster.ha_status import RuleKind
 from pvefleet.cluster.ha_view import HaView
@@ -15,6 +15,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import hint_at
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.stored_names import stored_as
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.guest_inventory import Guest
 from pvefleet.guests.guest_list import choose
@@ -43,14 +44,14 @@ class RuleWish:
     """
 
     guests: str = ""
-    more: str = ""
-    fewer: str = ""
+    more: str = field(default="", metadata=stored_as("more"))
+    fewer: str = field(default="", metadata=stored_as("fewer"))
     prefer: tuple[tuple[str, ...], ...] = ()
     avoid: tuple[str, ...] = ()
     affinity: str = ""
     strict: bool | None = None
     comment: str | None = None
-    off: bool | None = None
+    off: bool | None = field(default=None, metadata=stored_as("off"))
     failback: bool | None = None
 
 

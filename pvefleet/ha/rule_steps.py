@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from pvefleet.cluster import cluster_health
@@ -12,6 +12,7 @@ from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
+from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -81,7 +82,7 @@ class RuleChange:
     name: str
     before: RuleSettings
     after: RuleSettings | None
-    strange: tuple[str, ...]
+    strange: tuple[str, ...] = field(metadata=stored_as("strange"))
 
 
 def without_guests(facts: ClusterFacts, view: HaView, sids: Collection[str]) -> tuple[RuleChange, ...]:
