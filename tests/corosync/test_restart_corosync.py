@@ -233,8 +233,8 @@ def migrating(world: World, name: str, *, ago: int = 60) -> None:
 
 
 BREAKS: dict[str, Callable[[World], None]] = {
-    "members_whole": lambda world: another_ring(world, "pve03"),
-    "links_whole": lambda world: world.cut.add(("pve03", 1)),
+    "all_nodes_are_members": lambda world: another_ring(world, "pve03"),
+    "all_links_connected": lambda world: world.cut.add(("pve03", 1)),
     "one_config": lambda world: setattr(world["pve03"], "file_version", 4),
     "confs_accepted": lambda world: world["pve03"].overrides.update({"conf-test": (8, "", "parse error")}),
     "key_shared": lambda world: world["pve01"].overrides.update(

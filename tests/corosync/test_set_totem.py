@@ -252,7 +252,7 @@ class Without(SetTotem):
 
 
 BREAKS: dict[str, Callable[[World], object]] = {
-    "members_whole": another_ring,
+    "all_nodes_are_members": another_ring,
     "links_up": lambda world: world.cut.add(("pve03", 1)),
     "one_config": lambda world: setattr(world["pve03"], "config_version", 2),
     "everyone_writes": lambda world: setattr(world["pve03"], "pmxcfs", "read-only"),

@@ -92,7 +92,7 @@ def away(stage: Stage) -> None:
 
 
 CALM: dict[str, Break] = {
-    "members_whole": another_ring,
+    "all_nodes_are_members": another_ring,
     "one_config": other_version,
     "written": rewritten,
     "links_up": link_down,
@@ -138,7 +138,7 @@ PLACES: dict[str, tuple[Place, dict[str, Break]]] = {
     "cancel": (
         Place(setting.SET, setting.staged, "write/", "cancel/"),
         {
-            "members_whole": another_ring,
+            "all_nodes_are_members": another_ring,
             "one_config": other_version,
             "everyone_writes": read_only,
             "_links_of_record": link_down,
@@ -155,7 +155,7 @@ PLACES: dict[str, tuple[Place, dict[str, Break]]] = {
     ),
     "disarm": (
         Place(RestartCorosync(disarm_ha=True), disarmed, "", "ha/disarm"),
-        {"members_whole": another_ring, "ha_settled": unread, "calm": busy},
+        {"all_nodes_are_members": another_ring, "ha_settled": unread, "calm": busy},
     ),
     "arm again": (
         Place(RestartCorosync(disarm_ha=True), disarmed, "restart/pve01", "ha/arm"),
@@ -166,7 +166,7 @@ PLACES: dict[str, tuple[Place, dict[str, Break]]] = {
     ),
     "restore-expected": (
         Place(RestoreExpected(), fewer_expected, "", "restore-expected"),
-        {"all_back": left_out, "one_config": other_version, "links_whole": link_down},
+        {"all_back": left_out, "one_config": other_version, "all_links_connected": link_down},
     ),
 }
 

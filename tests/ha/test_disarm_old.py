@@ -151,7 +151,7 @@ def test_it_does_not_begin_where_a_node_could_be_fenced_for_it(tmp_path: Path, w
 
 def test_each_gate_is_the_only_one_that_notices(tmp_path: Path) -> None:
     """Without it the plan would be let through."""
-    noticed = {"members_whole": "cut off", "may_stop": "order", "calm": "maintenance"}
+    noticed = {"all_nodes_are_members": "cut off", "may_stop": "order", "calm": "maintenance"}
     for gate, what in noticed.items():
         stage = staged(tmp_path / gate)
         BROKEN[what][0](world(stage))

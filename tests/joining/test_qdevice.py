@@ -171,7 +171,7 @@ GATES: list[tuple[Any, str, str, Callable[[QdeviceStage], object]]] = [
     (INSTALL, "qdevice/clean", "whole_cluster", loses_a_member),
     (INSTALL, "qdevice/clean", "idle", works_at("qdevice")),
     (INSTALL, "qdevice/install", "idle", works_at("corosync-qdevice")),
-    (INSTALL, "qdevice/setup", "members_whole", loses_a_member),
+    (INSTALL, "qdevice/setup", "all_nodes_are_members", loses_a_member),
     (INSTALL, "qdevice/setup", "one_config", has_another_conf),
     (INSTALL, "qdevice/setup", "idle", works_at("qdevice")),
     (PURGE, "qdevice/remove", "whole_cluster", loses_a_member),
