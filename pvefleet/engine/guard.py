@@ -191,7 +191,11 @@ def backup(program: str) -> str:
 
 
 def append(lines: Sequence[str], *, summary: str = "", over: bool = False, pauses: bool = False) -> str:
-    """Return the script that appends lines to the journal. :meth:`Scheduler.note` describes the options."""
+    """Return the script that appends lines to the journal.
+
+    It also writes *summary* to the system log, releases the lease if the run is *over*, and with *pauses* keeps queued
+    commands from starting.
+    """
     log_command = f"logger -t pvefleet -- {shlex.quote(summary)} 2>/dev/null || true\n" if summary else ""
     pause = ': >"$dir/pause"\n' if pauses else ""
     return _MINE + _note(lines) + pause + log_command + (_GIVE_UP if over else "")

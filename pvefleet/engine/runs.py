@@ -228,12 +228,12 @@ def _perform(
             if not conductor.entries:
                 conductor.note(TAKEN, taken_by(goal, site.owner))
             stops = conductor.play(lanes, before, stops_all=procedure.stops_all)
-            run_state = _outcome(stops, (*past, *conductor.entries), goal, lanes, stops_all=procedure.stops_all)
-            summary = f"run {run}: {header.procedure} {run_state}"
+            current_state = _outcome(stops, (*past, *conductor.entries), goal, lanes, stops_all=procedure.stops_all)
+            summary = f"run {run}: {header.procedure} {current_state}"
             why = "; ".join(f"{stop.step.id}: {stop.why}" for stop in stops)
-            powered_off = procedure.switched_off if run_state is RunState.DONE else ()
+            powered_off = procedure.switched_off if current_state is RunState.DONE else ()
             still_leased = conductor.note(
-                run_state, why, summary=summary, over=run_state in CLOSED, switched_off=powered_off
+                current_state, why, summary=summary, over=current_state in CLOSED, switched_off=powered_off
             )
     except KeyboardInterrupt as error:
         raise _interrupted(conductor, past, lanes, goal) from error
@@ -243,12 +243,12 @@ def _perform(
         f"the copy of the run journal on {name} is incomplete"
         for name in sorted(conductor.silent.difference(powered_off))
     ]
-    if run_state is RunState.DONE:
+    if current_state is RunState.DONE:
         all_notes += procedure.measured(premise_of(header, procedure), site.observe)
     # The report of an undo or abort lists the run's original steps.
     shown = lanes if goal is RunState.DONE else lanes_of(header, procedure)
     report = report_of(header, (*past, *conductor.entries), shown, procedure, notes=tuple(all_notes))
-    site.tell(RunEvent("ended", run, site.time.timestamp(), title=header.procedure, phase=run_state))
+    site.tell(RunEvent("ended", run, site.time.timestamp(), title=header.procedure, phase=current_state))
     return report
 
 

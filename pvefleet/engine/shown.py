@@ -82,7 +82,7 @@ def report_of(
         _step(step.id, step.title, last.get(step.id), check_only=not step.act) for step in told_steps(lanes, entries)
     ]
     steps += [_step(name, undoing.get(name, name), entry) for name, entry in last.items() if name not in known]
-    run_state = state(entries)
+    current_state = state(entries)
     guests: tuple[GuestMove, ...] = ()
     premise, left = premise_of(header, procedure), left_behind(entries, lanes)
     advice: tuple[str, ...] = ()
@@ -91,20 +91,20 @@ def report_of(
     recovery_notes, recovery_command = procedure.recovery(premise, past.acted) if past.acted else ((), "")
     stuck = [name for name, entry in last.items() if entry.phase == Phase.STUCK]
     alternatives = tuple(dict.fromkeys(alternative for name in stuck for alternative in procedure.alternatives(name)))
-    if run_state is RunState.DONE:
+    if current_state is RunState.DONE:
         guests, advice, next_command = (
             procedure.moved(premise),
             procedure.follow_up_notes(premise),
             procedure.next_command,
         )
-    elif run_state is RunState.UNDONE:
+    elif current_state is RunState.UNDONE:
         advice, next_command = procedure.after_undo, ""
-    elif run_state is RunState.CLEANED:
+    elif current_state is RunState.CLEANED:
         advice, next_command = (*_kept_by_abort(past, lanes), *recovery_notes), recovery_command
-    elif run_state is RunState.PARTLY:
+    elif current_state is RunState.PARTLY:
         follow_up = procedure.follow_up_notes(premise) if past.acted and all_commands_succeeded(past, lanes) else ()
         advice, next_command = (*follow_up, *recovery_notes, *alternatives), recovery_command or next_command
-    elif run_state not in CLOSED:
+    elif current_state not in CLOSED:
         advice = (*recovery_notes, *alternatives, *_ways(header.id, left=bool(left)))
         next_command = next_command if stuck else f"{PROGRAM} run.resume {header.id}"
     if next_command and not any(says(line, next_command) for line in advice):
@@ -113,7 +113,7 @@ def report_of(
         id=header.id,
         cluster=header.cluster,
         procedure=header.procedure,
-        state=run_state,
+        state=current_state,
         owner=header.owner,
         started=header.started,
         steps=tuple(steps),

@@ -90,7 +90,7 @@ def test_one_that_ends_well_leaves_nothing(machine: Machine) -> None:
 
 
 def test_one_whose_end_is_to_be_seen_stays(machine: Machine) -> None:
-    machine.start("sh", "-c", "echo done", stays=True)
+    machine.start("sh", "-c", "echo done", keep_record=True)
 
     wait_until(lambda: [(task.exit, task.said) for task in machine.tasks()] == [(0, "done")])
 
@@ -115,7 +115,7 @@ def test_a_migration_that_fails_is_told_by_its_own_error(machine: Machine) -> No
 def test_what_mends_decides_how_it_has_ended_and_knows_how_it_did(machine: Machine) -> None:
     mend = ("sh", "-c", 'echo "$1 after $said"; exit $((said - 1))', "mend", "better")
     for task, exits in (("fails", 3), ("comes-right", 1), ("well", 0)):
-        machine.start("sh", "-c", f"exit {exits}", task=task, mend=mend)
+        machine.start("sh", "-c", f"exit {exits}", task=task, on_failure=mend)
 
     wait_until(
         lambda: [(task.name, task.failure) for task in machine.tasks()] == [("fails", "better after 3 (exit status 2)")]
@@ -153,7 +153,9 @@ def test_a_step_of_which_one_task_still_runs_begins_none_and_keeps_no_other(mach
     gate = machine.root / "gate"
     machine.start("sh", "-c", f"until [ -e {gate} ]; do sleep 0.05; done")
 
-    told = machine.begin([queued("new", "true", stays=True), queued("take-100", "true")], [queued("other", "true")])
+    told = machine.begin(
+        [queued("new", "true", keep_record=True), queued("take-100", "true")], [queued("other", "true")]
+    )
 
     assert [refused for _, refused in told.values()] == [True, False]
     assert machine.results == ["result 1"]
@@ -265,7 +267,9 @@ def test_while_it_cannot_be_known_whether_it_is_still_to_be_done_it_waits(machin
 
 def test_nothing_is_begun_where_it_cannot_be_known_what_it_depends_on(machine: Machine) -> None:
     """Answered late, it would take for old what is new: that the node whose guest it starts is back."""
-    told = machine.begin([queued("start-100", "true", stays=True, unless="exit 1")], [queued("start-101", "true")])
+    told = machine.begin(
+        [queued("start-100", "true", keep_record=True, unless="exit 1")], [queued("start-101", "true")]
+    )
 
     assert told[0] == (f"start-100: the pre-check command did not respond\nexit {REFUSED}\n", True)
     assert told[1] == ("exit 0\n", False)
