@@ -42,7 +42,7 @@ in=/dev/null
 if [ "$typed" = yes ]; then in=$dir/in; mkfifo "$in"; fi
 systemd-run --quiet --collect --unit="$unit" --property=WorkingDirectory=/root --property=RuntimeMaxSec="$seconds" \\
   /bin/sh -c "$run" "$unit" "$dir" "$in" "$@"
-# Pass the secret through a FIFO, so that it is never written to disk.
+# Pass the input through a FIFO, so that it is never written to disk.
 if [ "$typed" = yes ]; then timeout 10 /bin/sh -c 'cat >"$1"' "$unit" "$in"; rm "$in"; fi
 """
 
