@@ -1,4 +1,4 @@
-"""The newest backup of each guest, and who can restore it."""
+"""The newest backup of each guest, and a node that can restore it."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 
 
 def newest_backups(facts: ClusterFacts, *, without: str = "") -> dict[int, tuple[str, Backup]]:
-    """Return a node and the backup, by the guest's number; what the node *without* alone has does not count."""
+    """Return the node and the newest backup by VMID. Backups that only the node *without* lists are ignored."""
     newest: dict[int, tuple[str, Backup]] = {}
     for node in facts.responding_nodes:
-        seen = node.backups.value if node.backups and node.name != without else None
-        for one in seen.found if seen else ():
-            if one.vmid not in newest or one.taken > newest[one.vmid][1].taken:
-                newest[one.vmid] = node.name, one
+        listing = node.backups.value if node.backups and node.name != without else None
+        for backup in listing.found if listing else ():
+            if backup.vmid not in newest or backup.taken > newest[backup.vmid][1].taken:
+                newest[backup.vmid] = node.name, backup
     return newest

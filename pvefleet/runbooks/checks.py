@@ -1,4 +1,4 @@
-"""Which runbooks fit what is wrong now."""
+"""Match runbooks to the current findings, and rank them for ``runbook.list``."""
 
 from __future__ import annotations
 
@@ -17,11 +17,15 @@ from pvefleet.runbooks.runbook import ParameterKind, Runbook
 from pvefleet.runbooks.templates import Templates
 
 OF_THE_PAST = (LINK_FLAPPED, RETRANSMITS)
-"""What tells of the last hour, and not of this minute."""
+"""Codes of findings that describe the last hour rather than the current state."""
 
 
 class Rank(NamedTuple):
-    """Where a runbook is listed: by the *first* finding that it mends or explains; there a cause leads its effects."""
+    """The sort key of a runbook in the list.
+
+    Runbooks are ordered by the *first* finding that they fix or explain. For the same finding, the runbook for the
+    cause precedes the runbooks for its effects.
+    """
 
     first: int
     is_its_own: bool
@@ -30,9 +34,9 @@ class Rank(NamedTuple):
 
 def fitting(runbook: Runbook, templates: Templates, findings: Sequence[Finding]) -> tuple[Finding, ...]:
     """Return the findings for which a runbook is offered."""
-    if not is_for(runbook, templates) or any(one.code.startswith(runbook.unless) for one in findings):
+    if not is_for(runbook, templates) or any(finding.code.startswith(runbook.unless) for finding in findings):
         return ()
-    shares = tuple(
+    network_storage_codes = tuple(
         code
         for parameter in runbook.parameters
         if parameter.kind is ParameterKind.NETWORK_STORAGE
@@ -42,47 +46,62 @@ def fitting(runbook: Runbook, templates: Templates, findings: Sequence[Finding])
         finding
         for finding in findings
         if finding.code.startswith(runbook.fits)
-        and not (finding.code.startswith(shares) and finding.subject in templates.values["other_storages"])
+        and not (
+            finding.code.startswith(network_storage_codes) and finding.subject in templates.values["other_storages"]
+        )
     )
 
 
 def row(runbook: Runbook, templates: Templates, findings: Sequence[Finding], *, own: bool) -> tuple[Rank, RunbookRow]:
-    """Return a runbook's row, behind its rank among the findings: the worst first, the past last."""
-    findings = sorted(findings, key=lambda one: one.code in OF_THE_PAST)
+    """Return a runbook's rank and its row. The most severe findings rank first, and findings about the past last."""
+    findings = sorted(findings, key=lambda finding: finding.code in OF_THE_PAST)
     fits = fitting(runbook, templates, findings)
     command = run_line(runbook, resolve(runbook, templates, {}, findings)) if fits else ""
-    messages = tuple(one.message for one in fits)
-    place = findings.index(fits[0]) if fits else len(findings)
-    effects = (findings.index(one) for one in _effects(runbook, templates.values, fits, findings))
-    first = min((place, *effects))
-    rank = Rank(first, first == place, place)
+    messages = tuple(finding.message for finding in fits)
+    position = findings.index(fits[0]) if fits else len(findings)
+    effects = (findings.index(finding) for finding in _effects(runbook, templates.values, fits, findings))
+    first = min((position, *effects))
+    rank = Rank(first, first == position, position)
     return rank, RunbookRow(runbook.name, runbook.when, runbook.touches, runbook.takes, own, messages, command)
 
 
 def _effects(
     runbook: Runbook, values: Mapping[str, Any], fits: Sequence[Finding], findings: Sequence[Finding]
 ) -> Iterator[Finding]:
-    """Yield the findings that may follow from those for which a runbook is offered."""
-    ill = {node for one in fits for node in _nodes(one, values)}
-    return (one for one in findings if one.code.startswith(runbook.causes) and ill & _nodes(one, values))
+    """Yield the findings that may be consequences of the findings in *fits*."""
+    affected_nodes = {node for finding in fits for node in _nodes(finding, values)}
+    return (
+        finding
+        for finding in findings
+        if finding.code.startswith(runbook.causes) and affected_nodes & _nodes(finding, values)
+    )
 
 
 def _nodes(finding: Finding, values: Mapping[str, Any]) -> set[str]:
-    """Return the nodes that a finding is about: its subject, the node of a guest, or both ends of a job."""
-    about = {one.name: {one.name} for one in values["nodes"]}
-    about |= {one.id: {one.node.name} for one in values["guests"]}
-    about |= {one.id: {one.guest.node.name, one.target.name} for one in values["jobs"]}
-    # Links and snapshots are pve02/link1 and 100/NAME.
-    return about.get(finding.subject.partition("/")[0], set())
+    """Return the nodes that a finding concerns: its subject, a guest's node, or a job's source and target."""
+    nodes_by_subject = {node.name: {node.name} for node in values["nodes"]}
+    nodes_by_subject |= {guest.id: {guest.node.name} for guest in values["guests"]}
+    nodes_by_subject |= {job.id: {job.guest.node.name, job.target.name} for job in values["jobs"]}
+    # The subject of a link is pve02/link1, and that of a snapshot is 100/NAME.
+    return nodes_by_subject.get(finding.subject.partition("/")[0], set())
 
 
 def run_line(runbook: Runbook, resolved: Resolved, given: Iterable[str] = (), accept: Iterable[str] = ()) -> str:
-    """Return the command that runs it: with what is *given*, what findings have said, and what is still to be said."""
-    named = {*given, *(one.name for one in runbook.parameters if one.codes)}
+    """Return the command that runs the runbook.
 
-    def word(one: Setting) -> str:
-        return f"{one.name}={one.value or next(iter(resolved.choices.get(one.name, ())), one.name.upper())}"
+    The command sets the parameters that are *given*, that come from findings, or that have no value yet.
+    """
+    named = {*given, *(parameter.name for parameter in runbook.parameters if parameter.codes)}
 
-    words = (part for one in resolved.settings if one.name in named or not one.value for part in ("--set", word(one)))
+    def assignment(setting: Setting) -> str:
+        value = setting.value or next(iter(resolved.choices.get(setting.name, ())), setting.name.upper())
+        return f"{setting.name}={value}"
+
+    set_options = (
+        part
+        for setting in resolved.settings
+        if setting.name in named or not setting.value
+        for part in ("--set", assignment(setting))
+    )
     accepts = (part for risk in accept for part in ("--accept", risk))
-    return f"{PROGRAM} runbook.run {shlex.join((runbook.name, *words, *accepts))}"
+    return f"{PROGRAM} runbook.run {shlex.join((runbook.name, *set_options, *accepts))}"

@@ -1,4 +1,4 @@
-"""``runbook.list``, ``show`` and ``print``: look at the cluster, and fill runbooks in for it."""
+"""``runbook.list``, ``runbook.show`` and ``runbook.print``: read the cluster and fill in runbooks for it."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _MOST = 8
 
 
 def list_runbooks(fleet: Fleet, language: str) -> RunbookListReport:
-    """Return every runbook, those first that fit the findings of this minute."""
+    """Return all runbooks. The runbooks that match the current findings come first."""
     language = spoken(fleet, language)
     files = [in_language(versions, language) for versions in library(fleet.environment).values()]
     facts, check = checked(fleet)
@@ -43,13 +43,13 @@ def list_runbooks(fleet: Fleet, language: str) -> RunbookListReport:
             rows.append(checks.row(runbook, templates_for(runbook, values, _), check.findings, own=file.own))
         except UsageError as error:
             unreadable.append(error.message)
-    ranked = tuple(row for _rank, row in sorted(rows, key=lambda one: (one[0], not one[1].own)))
+    ranked = tuple(row for _rank, row in sorted(rows, key=lambda pair: (pair[0], not pair[1].own)))
     return RunbookListReport(**common(facts, check.findings), runbooks=ranked, unreadable=tuple(unreadable))
 
 
 @dataclass(frozen=True, slots=True)
 class Look:
-    """A runbook, what is *given* of its parameters, and the cluster as it is now."""
+    """A runbook, the parameter values that are *given*, and the current state of the cluster."""
 
     runbook: Runbook
     given: Mapping[str, str]
@@ -75,29 +75,37 @@ class Look:
 
     @property
     def notes(self) -> tuple[str, ...]:
-        """What is not filled in as it would be with all nodes read."""
-        say, unread = translator(self.runbook.language), [one.name for one in self.facts.nodes if not one.responded]
-        if not self.facts.responding_nodes:
-            return (say(_("No node could be read. This runbook is based on hosts.toml only and lists no guests.")),)
-        pools = [name for name in pools_unread(self.facts) if name not in unread]
-        said = (
-            (unread, say(_("Could not read {nodes}. It is unknown which guests were running there."))),
-            (pools, say(_("Could not read the ZFS pools of {nodes}. Replicas are assumed on every job's target."))),
+        """Notes on what is missing or assumed because nodes, pools or files could not be read."""
+        translate, unread = (
+            translator(self.runbook.language),
+            [node.name for node in self.facts.nodes if not node.responded],
         )
-        notes = tuple(text.format(nodes=", ".join(nodes)) for nodes, text in said if nodes)
+        if not self.facts.responding_nodes:
+            return (
+                translate(_("No node could be read. This runbook is based on hosts.toml only and lists no guests.")),
+            )
+        pools = [name for name in pools_unread(self.facts) if name not in unread]
+        templates = (
+            (unread, translate(_("Could not read {nodes}. It is unknown which guests were running there."))),
+            (
+                pools,
+                translate(_("Could not read the ZFS pools of {nodes}. Replicas are assumed on every job's target.")),
+            ),
+        )
+        notes = tuple(text.format(nodes=", ".join(nodes)) for nodes, text in templates if nodes)
         if files := files_unread(self.facts):
-            lacking = say(_("Could not read {files}. Commands that depend on these files are missing."))
-            return (*notes, lacking.format(files=", ".join(files[:_MOST]) + (" …" if files[_MOST:] else "")))
+            template = translate(_("Could not read {files}. Commands that depend on these files are missing."))
+            return (*notes, template.format(files=", ".join(files[:_MOST]) + (" …" if files[_MOST:] else "")))
         return notes
 
     def unread(self, resolved: Resolved) -> tuple[Finding, ...]:
         """Return a finding for each source that the runbook depends on and that did not answer."""
-        found = unread_findings(self.runbook, self.given, self.facts)
+        findings = unread_findings(self.runbook, self.given, self.facts)
         pairs = zip(self.runbook.parameters, resolved.settings, strict=True)
         if any(parameter.codes and not setting.value for parameter, setting in pairs):
-            reported = {finding.message for finding in found}
-            found += tuple(finding for finding in timeout_findings(self.facts) if finding.message not in reported)
-        return found
+            reported = {finding.message for finding in findings}
+            findings += tuple(finding for finding in timeout_findings(self.facts) if finding.message not in reported)
+        return findings
 
     def filled(self, resolved: Resolved, error: type[Refused] = Refused) -> Filled:
         """Fill the runbook in. Raise *error* if a source was not read, unless the operator has accepted that."""
@@ -116,23 +124,23 @@ class Look:
         return replace(filled, intro=(*notes, *filled.intro))
 
     def report(self, resolved: Resolved, error: type[Refused] = Refused) -> RunbookReport:
-        """Return it filled in."""
+        """Return the report with the filled-in runbook."""
         runbook = self.runbook
-        other = f"runbook {runbook.name} does not apply to this cluster (it requires: {runbook.clusters.text})"
+        not_applicable = f"runbook {runbook.name} does not apply to this cluster (it requires: {runbook.clusters.text})"
         return RunbookReport(
             cluster=cluster_name(self.facts),
             taken_at=self.facts.taken_at,
             runbook=self.filled(resolved, error),
             findings=checks.fitting(runbook, self.templates, self.findings),
             notes=self.notes,
-            refusal="" if is_for(runbook, self.templates) or not self.facts.responding_nodes else other,
+            refusal="" if is_for(runbook, self.templates) or not self.facts.responding_nodes else not_applicable,
             next_command=checks.run_line(runbook, resolved, self.given, self.accept),
             file=runbook.file if runbook.own else "",
         )
 
 
 def looked_at(fleet: Fleet, name: str, settings: Sequence[str], language: str) -> Look:
-    """Read one runbook, and the cluster. Backups are only listed for one that names them: that may take long."""
+    """Read a runbook and the cluster. Listing backups can be slow, so it is done only if the runbook uses them."""
     runbook = in_language(named(fleet.environment, name), spoken(fleet, language)).read()
     given = read_settings(settings)
     sections = (Section.ZFS, *([Section.BACKUPS] if ".backup" in repr(runbook) else []))
@@ -147,26 +155,32 @@ def looked_at(fleet: Fleet, name: str, settings: Sequence[str], language: str) -
 def show(
     fleet: Fleet, name: str, *, settings: Sequence[str], language: str, accept: Sequence[str] = ()
 ) -> RunbookReport:
-    """Return one runbook for this cluster."""
-    look = replace(looked_at(fleet, name, settings, language), accept=accept)
-    report = look.report(look.resolved(SourceUnread), SourceUnread)
-    return replace(report, next_command=report.next_command.replace(f" {look.runbook.name}", f" {name}", 1))
+    """Return the runbook *name*, filled in for this cluster."""
+    context = replace(looked_at(fleet, name, settings, language), accept=accept)
+    report = context.report(context.resolved(SourceUnread), SourceUnread)
+    return replace(report, next_command=report.next_command.replace(f" {context.runbook.name}", f" {name}", 1))
 
 
 def paper(
     fleet: Fleet, name: str, *, settings: Sequence[str], language: str, accept: Sequence[str] = ()
 ) -> PaperReport:
-    """Return one runbook for the day on which this tool does not run. Nobody knows yet which node that is about."""
-    look = replace(looked_at(fleet, name, settings, language), accept=accept)
-    runbook, resolved, nodes = look.runbook, look.resolved(SourceUnread), look.templates.values["nodes"]
+    """Return a runbook for printing, to be followed when pvefleet is not available.
+
+    If the first parameter is a node and has no value, the report contains one copy for each node.
+    """
+    context = replace(looked_at(fleet, name, settings, language), accept=accept)
+    runbook, resolved, nodes = context.runbook, context.resolved(SourceUnread), context.templates.values["nodes"]
     first = runbook.parameters[0] if runbook.parameters else None
-    every = [resolved]
+    variants = [resolved]
     if first and first.kind is ParameterKind.NODE and not resolved.settings[0].value:
-        every = [resolve(runbook, look.templates, {**look.given, first.name: one.name}, look.findings) for one in nodes]
+        variants = [
+            resolve(runbook, context.templates, {**context.given, first.name: node.name}, context.findings)
+            for node in nodes
+        ]
     return PaperReport(
-        cluster=cluster_name(look.facts),
-        taken_at=look.facts.taken_at,
-        nodes=tuple(NodeAddresses(one.pve, one.login, tuple(one.links.values()), one.bmc) for one in nodes),
-        copies=tuple(look.filled(copy, SourceUnread) for copy in every),
-        notes=look.notes,
+        cluster=cluster_name(context.facts),
+        taken_at=context.facts.taken_at,
+        nodes=tuple(NodeAddresses(node.pve, node.login, tuple(node.links.values()), node.bmc) for node in nodes),
+        copies=tuple(context.filled(copy, SourceUnread) for copy in variants),
+        notes=context.notes,
     )

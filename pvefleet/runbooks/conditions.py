@@ -1,4 +1,4 @@
-"""The conditions that a runbook can name. Each is a native test, so that tool and paper ask the very same."""
+"""The conditions that a runbook can use. Each is a shell test, so that pvefleet and a printout run the same check."""
 
 from __future__ import annotations
 
@@ -24,109 +24,114 @@ def _(text: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Observed:
-    """Conditions, as the value of an expression: they are looked at when the step's turn has come."""
+    """The value of an expression that names conditions. They are tested when the run reaches the step."""
 
     conditions: tuple[Condition, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Conditions:
-    """Its public methods are what templates call; each takes one node or guest, or several. *say* translates."""
+    """The condition functions of templates. Most accept one node or guest, or a list. *say* translates messages."""
 
     say: Callable[[str], str]
 
     def quorum(self, nodes: NodeValue | Iterable[NodeValue]) -> Observed:
-        """The node has quorum, and its /etc/pve takes writes."""
+        """Require that each node is quorate and that its /etc/pve is writable."""
         return self._each(nodes, _("{node} has quorum"), f"{_QUORATE} && {_WRITABLE}")
 
     def no_quorum(self, nodes: NodeValue | Iterable[NodeValue]) -> Observed:
-        """Its corosync says that it has none."""
+        """Require that corosync on each node reports no quorum."""
         return self._each(nodes, _("{node} has no quorum"), _QUORATE.replace("Yes", "No"))
 
     def active(self, nodes: NodeValue | Iterable[NodeValue], unit: str) -> Observed:
-        """A service runs there."""
+        """Require that the systemd *unit* is active on each node."""
         test = f"systemctl -q is-active {shlex.quote(unit)}"
         return self._each(nodes, _("{unit} is running on {node}"), test, unit=unit)
 
     def inactive(self, nodes: NodeValue | Iterable[NodeValue], unit: str) -> Observed:
-        """It does not."""
+        """Require that the systemd *unit* is not active on any of the nodes."""
         test = f"! systemctl -q is-active {shlex.quote(unit)}"
         return self._each(nodes, _("{unit} is not running on {node}"), test, unit=unit)
 
     def linked(self, nodes: NodeValue | Iterable[NodeValue]) -> Observed:
-        """No link of its corosync is down."""
+        """Require that all corosync links of each node are connected."""
         test = "corosync-cfgtool -s | grep -q connected && ! corosync-cfgtool -s | grep -q disconnected"
         return self._each(nodes, _("all corosync links of {node} are connected"), test)
 
     def member(self, nodes: NodeValue | Iterable[NodeValue], by: NodeValue | None = None) -> Observed:
-        """Its peer, or the node *by*, counts it as a member."""
+        """Require that each node is in the corosync membership of *by*, which defaults to the node's peer."""
         return self._listed(nodes, by, _("{node} is in the corosync membership of {by}"), "{node}")
 
     def gone(self, nodes: NodeValue | Iterable[NodeValue], by: NodeValue | None = None) -> Observed:
-        """That one lists its members, and not this node."""
+        """Require that *by*, by default the node's peer, lists its members and that the node is not among them."""
         return self._listed(nodes, by, _("{node} is not in the corosync membership of {by}"), "{by} && ! {node}")
 
     def runs(self, guests: GuestValue | Iterable[GuestValue], on: NodeValue | None = None) -> Observed:
-        """The guest runs on its node, or *on* that one."""
-        places: dict[NodeValue, list[GuestValue]] = {}
+        """Require that each guest is running on the node *on*, which defaults to the guest's own node."""
+        guests_by_node: dict[NodeValue, list[GuestValue]] = {}
         for guest in [guests] if isinstance(guests, GuestValue) else guests:
-            places.setdefault(on or guest.node, []).append(guest)
-        words = self.say(_("these guests are running on {node}: {guests}"))
+            guests_by_node.setdefault(on or guest.node, []).append(guest)
+        template = self.say(_("these guests are running on {node}: {guests}"))
         return Observed(
             tuple(
-                Condition(words.format(node=node, guests=listed(some)), _on(node, " && ".join(_running(some))))
-                for node, some in places.items()
+                Condition(
+                    template.format(node=node, guests=listed(node_guests)),
+                    _on(node, " && ".join(_running(node_guests))),
+                )
+                for node, node_guests in guests_by_node.items()
             )
         )
 
     def located(self, guests: GuestValue | Iterable[GuestValue], on: NodeValue) -> Observed:
-        """The node *on* owns the guest's configuration."""
-        words = self.say(_("guest {guest} is on {node}"))
+        """Require that the node *on* owns the configuration of each guest."""
+        template = self.say(_("guest {guest} is on {node}"))
         return Observed(
             tuple(
                 Condition(
-                    words.format(guest=guest, node=on), _on(on, f"test -e /etc/pve/local/{shlex.quote(guest.file)}")
+                    template.format(guest=guest, node=on), _on(on, f"test -e /etc/pve/local/{shlex.quote(guest.file)}")
                 )
                 for guest in ([guests] if isinstance(guests, GuestValue) else guests)
             )
         )
 
     def quorum_without(self, node: NodeValue) -> Observed:
-        """The other nodes keep quorum without *node*. A QDevice counts only with the votes that it casts now."""
+        """Require that the other nodes keep quorum without *node*. A QDevice counts only with its current votes."""
         count = "/^Total votes:/ {total = $3} /^Quorum:/ {needed = $2} END {exit !(needed && total - lost >= needed)}"
         test = f"corosync-quorumtool -s | awk -v lost={node.votes} '{count}'"
-        words = self.say(_("{peer} keeps quorum without {node}"))
+        template = self.say(_("{peer} keeps quorum without {node}"))
         return Observed(
-            tuple(Condition(words.format(peer=peer, node=node), _on(peer, test)) for peer in node.others or [node])
+            tuple(Condition(template.format(peer=peer, node=node), _on(peer, test)) for peer in node.others or [node])
         )
 
     def ceph_without(self, node: NodeValue) -> Observed:
-        """Ceph confirms that the OSDs and the monitor of *node* can stop. The two answers are judged separately."""
+        """Require that Ceph allows the OSDs and the monitor of *node* to stop. These are separate conditions."""
         osds = self._each(node, _("Ceph confirms that the OSDs of {node} can stop"), _OSDS_CAN_STOP)
         monitors = self._each(node, _("Ceph confirms that the monitor of {node} can stop"), _MONITORS_CAN_STOP)
         return Observed(monitors.conditions + osds.conditions)
 
     def storage_active(self, nodes: NodeValue | Iterable[NodeValue], storage: str) -> Observed:
-        """The storage is active on the node, or is not enabled there."""
+        """Require that *storage* is active or disabled on each node."""
         test = f"{_storage_status(storage)} | grep -qE ' (active|disabled) '"
         return self._each(nodes, _("storage {storage} is active or disabled on {node}"), test, storage=storage)
 
     def storage_inactive(self, nodes: NodeValue | Iterable[NodeValue], storage: str) -> Observed:
-        """The node does not report the storage as active."""
+        """Require that none of the nodes reports *storage* as active."""
         test = f"! {_storage_status(storage)} | grep -q ' active '"
         return self._each(nodes, _("storage {storage} is not active on {node}"), test, storage=storage)
 
     def _each(self, nodes: NodeValue | Iterable[NodeValue], words: str, test: str, **names: str) -> Observed:
-        said = self.say(words)
-        return Observed(tuple(Condition(said.format(node=one, **names), _on(one, test)) for one in _several(nodes)))
+        template = self.say(words)
+        return Observed(
+            tuple(Condition(template.format(node=node, **names), _on(node, test)) for node in _several(nodes))
+        )
 
     def _listed(self, nodes: NodeValue | Iterable[NodeValue], by: NodeValue | None, words: str, test: str) -> Observed:
-        found = []
+        conditions = []
         for node in _several(nodes):
             viewer = by or node.peer
             line = test.format(node=_lists(node), by=_lists(viewer))
-            found.append(Condition(self.say(words).format(node=node, by=viewer), _on(viewer, line)))
-        return Observed(tuple(found))
+            conditions.append(Condition(self.say(words).format(node=node, by=viewer), _on(viewer, line)))
+        return Observed(tuple(conditions))
 
 
 def _several(nodes: NodeValue | Iterable[NodeValue]) -> Iterable[NodeValue]:
@@ -147,14 +152,14 @@ def _lists(node: NodeValue) -> str:
 
 
 def _running(guests: Iterable[GuestValue]) -> Iterable[str]:
-    """Yield one test for all machines and one for all containers: each native command takes most of a second."""
+    """Yield one test for all VMs and one for all containers, because each qm or pct call takes almost a second."""
     for program in ("qm", "pct"):
-        numbers = [re.escape(one.id) for one in guests if one.cli == program]
-        if len(numbers) == 1:
-            yield f"{program} status {numbers[0]} | grep -q running"
-        elif numbers:
-            yield f"{program} list | grep -cE '^ *({'|'.join(numbers)}) (.* )?running ' | grep -qx {len(numbers)}"
+        vmids = [re.escape(guest.id) for guest in guests if guest.cli == program]
+        if len(vmids) == 1:
+            yield f"{program} status {vmids[0]} | grep -q running"
+        elif vmids:
+            yield f"{program} list | grep -cE '^ *({'|'.join(vmids)}) (.* )?running ' | grep -qx {len(vmids)}"
 
 
 NAMES = tuple(name for name in vars(Conditions) if not name.startswith("_") and name != "say")
-"""What templates may call."""
+"""The names of the condition functions that templates can call."""

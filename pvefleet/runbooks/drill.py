@@ -1,4 +1,4 @@
-"""``runbook.drill``: what the loss of a node would cost each of its guests, by the rules that a failover goes by."""
+"""``runbook.drill``: predict how each guest would recover from the loss of its node, by the rules of a failover."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.section import Section
 from pvefleet.failover.checks import Wish, clock_of, decide, storages_of
 from pvefleet.failover.decision import NotMoved, Relocated
-from pvefleet.failover.takeover import speaking
 from pvefleet.findings import drill as kinds
 from pvefleet.findings.ha import REST_WITHOUT_QUORUM
 from pvefleet.findings.output import SOURCE_NOT_KEPT
 from pvefleet.guests.copies import copy_of
 from pvefleet.guests.fit import Doubt, doubt_findings
+from pvefleet.guests.gates import speaking
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_needs import Needs, needs
 from pvefleet.guests.node_fit import can_recover
@@ -44,16 +44,16 @@ READS = (
 )
 
 _BY_HA, _WITH_MANAGER = 141, 187
-"""Seconds until HA has a dead node's guest running on a genuine cluster; and where its manager was on that node."""
+"""Seconds until HA has restarted a dead node's guest on a real cluster. The second applies if the CRM ran there."""
 _PROOF_AND_MOVE, _START, _AT_ONCE = 15, 5, 4
-"""A failover proves the node down and moves its guests, and then starts four at a time on each node."""
+"""Seconds to confirm that a node is down and move its guests, seconds per start, and parallel starts per node."""
 _RESTORED, _AROUND_A_RESTORE = 100e6, 60
-"""Bytes of an archive that are restored in a second, and seconds for what comes before and after."""
+"""The restore rate in bytes per second, and the fixed overhead of a restore in seconds."""
 
 
 @dataclass(frozen=True, slots=True)
 class Proof:
-    """That a guest has run on elsewhere: when, and after how many seconds; None where people's time is among them."""
+    """When a guest was recovered on another node, and how long that took; None if the time includes an operator's."""
 
     at: str
     seconds: int | None = None
@@ -61,29 +61,29 @@ class Proof:
 
 @dataclass(frozen=True, slots=True)
 class Objectives:
-    """Seconds that a guest may lose, and that it may take to run again; None for any."""
+    """The RPO and the RTO in seconds; None means no limit."""
 
     rpo: float | None = None
     rto: float | None = None
 
 
 def drill(facts: ClusterFacts, lost: str, objectives: Objectives, proofs: Mapping[int, Proof]) -> DrillReport:
-    """Return it for the guests of the node *lost*; where that is empty, for all, each with its own node lost."""
+    """Return the drill for the guests of the node *lost*. If *lost* is empty, assume the loss of each node in turn."""
     findings = [*unread_nodes(facts, membership(facts)), *_unread(facts)]
-    every = [one for one in guest_inventory(facts).guests if one.outside is None and not _is_template(one)]
+    guests = [guest for guest in guest_inventory(facts).guests if guest.outside is None and not _is_template(guest)]
     rows: list[GuestDrill] = []
     doubts: dict[int, Sequence[Doubt]] = {}
-    for node in [lost] if lost else sorted({one.node for one in every}):
+    for node in [lost] if lost else sorted({guest.node for guest in guests}):
         if not keeps_quorum(facts, frozenset({node})):
             findings.append(REST_WITHOUT_QUORUM.finding(node, f"the cluster would lose quorum if {node} failed"))
-        theirs = _of_node(facts, node, [one for one in every if one.node == node], doubts)
-        rows += [_proven(one, proofs.get(one.vmid)) for one in theirs]
-    others = [node.name for node in facts.nodes]
-    # What a file does not hold is told once, and is nothing that would stop a guest.
-    lacks = any(one.code == SOURCE_NOT_KEPT for one in findings)
-    findings += () if lacks else doubt_findings(doubts, report=True)
-    judged = [row for row in rows if not (lacks and row.way is Way.UNKNOWN)]
-    findings += [one for row in judged for one in _missed(row, objectives, others)]
+        node_rows = _of_node(facts, node, [guest for guest in guests if guest.node == node], doubts)
+        rows += [_proven(row, proofs.get(row.vmid)) for row in node_rows]
+    node_names = [node.name for node in facts.nodes]
+    # A source that a recording does not contain is reported once, and does not count as a blocker for any guest.
+    sources_not_recorded = any(finding.code == SOURCE_NOT_KEPT for finding in findings)
+    findings += () if sources_not_recorded else doubt_findings(doubts, report=True)
+    judged = [row for row in rows if not (sources_not_recorded and row.way is Way.UNKNOWN)]
+    findings += [finding for row in judged for finding in _missed(row, objectives, node_names)]
     return DrillReport(
         **common(facts, findings), lost=lost, rpo_seconds=objectives.rpo, rto_seconds=objectives.rto, guests=tuple(rows)
     )
@@ -97,14 +97,14 @@ def _unread(facts: ClusterFacts) -> Iterator[Finding]:
     for node in facts.responding_nodes:
         yield from unanswered(node, pool_failures(node))
         yield from unanswered(node, (node.backups,) if node.backups else ())
-        if node.backups and node.backups.value and (silent := ", ".join(node.backups.value.unread)):
-            message = f"{node.name} could not list the backups on storage {silent}"
+        if node.backups and node.backups.value and (unread_storages := ", ".join(node.backups.value.unread)):
+            message = f"{node.name} could not list the backups on storage {unread_storages}"
             yield kinds.BACKUPS_UNREAD.finding(node.name, message)
 
 
 def _all_backups_seen(facts: ClusterFacts, without: str) -> bool:
-    others = (one.backups for one in facts.nodes if one.name != without)
-    return all(seen and seen.value and not seen.value.unread for seen in others)
+    listings = (node.backups for node in facts.nodes if node.name != without)
+    return all(listing and listing.value and not listing.value.unread for listing in listings)
 
 
 def _of_node(
@@ -113,12 +113,14 @@ def _of_node(
     """Yield the drill of each guest of *node*, and add the unread sources that it depends on to *doubts*."""
     storages, now = storages_of(facts), int(clock_of(facts))
     if not speaking(facts) or storages is None:
-        why = "no quorate node could be read" if storages is not None else "storage.cfg could not be read"
-        yield from (GuestDrill(one.vmid, one.name or "", node, Way.UNKNOWN, obstacles=(why,)) for one in guests)
+        reason = "no quorate node could be read" if storages is not None else "storage.cfg could not be read"
+        yield from (
+            GuestDrill(guest.vmid, guest.name or "", node, Way.UNKNOWN, obstacles=(reason,)) for guest in guests
+        )
         return
     decision = decide(facts, Wish(node), supposed=True)
-    going, staying = _timed(facts, decision.going), {one.vmid: one for one in decision.staying}
-    fates, backups = ha_fates(facts, node), newest_backups(facts, without=node)
+    going, staying = _timed(facts, decision.going), {guest.vmid: guest for guest in decision.staying}
+    predictions, backups = ha_fates(facts, node), newest_backups(facts, without=node)
     doubts.update(decision.doubts)
     manager = ha_view(facts, membership(facts)).manager
     ha_seconds = _WITH_MANAGER if manager and manager.master_node == node else _BY_HA
@@ -136,61 +138,63 @@ def _of_node(
         elif guest.conf is None:
             row = replace(row, way=Way.UNKNOWN, obstacles=(staying[guest.vmid].why,))
         else:
-            wants = needs(guest.vmid, guest.type, guest.conf, storages)
-            fate = fates.get(guest.vmid)
-            row = _held(facts, row, wants, staying[guest.vmid], fate, ha_seconds)
-            if fate and fate.unknown and fate.target:
-                doubts[guest.vmid] = can_recover(facts, guest, fate.target).doubts
+            guest_needs = needs(guest.vmid, guest.type, guest.conf, storages)
+            prediction = predictions.get(guest.vmid)
+            row = _held(facts, row, guest_needs, staying[guest.vmid], prediction, ha_seconds)
+            if prediction and prediction.unknown and prediction.target:
+                doubts[guest.vmid] = can_recover(facts, guest, prediction.target).doubts
         if row.obstacles and undecided:
-            why = f"the quorum state of {', '.join(undecided)} could not be read"
-            row = GuestDrill(guest.vmid, row.name, node, Way.UNKNOWN, obstacles=(why,))
+            reason = f"the quorum state of {', '.join(undecided)} could not be read"
+            row = GuestDrill(guest.vmid, row.name, node, Way.UNKNOWN, obstacles=(reason,))
         if row.way is Way.NONE and guest.vmid in backups:
-            there, backup = backups[guest.vmid]
+            backup_node, backup = backups[guest.vmid]
             seconds = _AROUND_A_RESTORE + round(backup.size / _RESTORED)
-            row = GuestDrill(guest.vmid, row.name, node, Way.BACKUP, there, backup.taken, backup=backup.volid)
+            row = GuestDrill(guest.vmid, row.name, node, Way.BACKUP, backup_node, backup.taken, backup=backup.volid)
             row = replace(row, recovery_seconds=seconds)
         elif row.way is Way.NONE and not _all_backups_seen(facts, node):
             row = replace(row, way=Way.UNKNOWN, obstacles=(*row.obstacles, "some backup storages could not be read"))
-        there_is = row.way not in (Way.NONE, Way.UNKNOWN)
-        yield replace(row, age_seconds=now - (row.moment or now)) if there_is else row
+        recoverable = row.way not in (Way.NONE, Way.UNKNOWN)
+        yield replace(row, age_seconds=now - (row.moment or now)) if recoverable else row
 
 
 def _timed(facts: ClusterFacts, going: Sequence[Relocated]) -> dict[int, tuple[Relocated, int]]:
-    """Return each guest that a failover takes, in the order of their starts, with the seconds until its turn."""
+    """Return the guests that a failover moves, in start order, each with the seconds until it is started."""
     timers = cluster_timers(facts)
     seconds = round(timers.node_loss if timers else 0) + _PROOF_AND_MOVE
-    found: dict[int, tuple[Relocated, int]] = {}
+    times: dict[int, tuple[Relocated, int]] = {}
     started: Counter[str] = Counter()
     for guest in going:
-        found[guest.vmid] = guest, seconds + _START * (started[guest.target] // _AT_ONCE + 1)
+        times[guest.vmid] = guest, seconds + _START * (started[guest.target] // _AT_ONCE + 1)
         started[guest.target] += 1
         seconds += guest.pause
-    return found
+    return times
 
 
 def _held(
     facts: ClusterFacts, row: GuestDrill, wants: Needs, stays: NotMoved, fate: GuestFate | None, ha_seconds: int
 ) -> GuestDrill:
-    """Return it for a guest that a failover leaves where it is: HA's, or one that something keeps."""
+    """Return the row of a guest that a failover does not move, because HA manages it or because it is blocked."""
     if fate is not None and fate.fate is Fate.RECOVERED and fate.target:
         pool = pool_of(facts, fate.target)
-        copy = copy_of(wants.disks, pool) if pool else None
-        if not wants.bound and (not wants.disks or (copy and not copy.lacks)):
-            moment = copy.moment if copy else None
+        replica = copy_of(wants.disks, pool) if pool else None
+        if not wants.bound and (not wants.disks or (replica and not replica.lacks)):
+            moment = replica.moment if replica else None
             return replace(row, way=Way.HA, target=fate.target, moment=moment, recovery_seconds=ha_seconds)
     no_disks = "HA would start the guest on a node that does not have its disks"
-    why = [f"HA: {fate.why}" if fate.why else no_disks] if fate else [stays.why]
-    why += [f"{one.node}: {one.why}" for one in stays.rejected]
-    pools = [(one.name, pool_of(facts, one.name)) for one in facts.responding_nodes if one.name != row.node]
-    copies = [(copy_of(wants.disks, pool), name) for name, pool in pools if pool is not None and wants.disks]
-    whole = sorted((copy.moment or 0, name) for copy, name in copies if not copy.lacks)
-    if wants.bound or (wants.disks and not whole):
-        # A node that was not read may have a copy.
-        unseen = not wants.bound and bool(set(pools_unread(facts)) - {row.node})
-        lacks = wants.bound[:1] or ("some ZFS pools could not be read" if unseen else "no other node has a replica",)
-        return replace(row, way=Way.UNKNOWN if unseen else Way.NONE, obstacles=lacks)
-    moment, target = whole[-1] if whole else (None, "")
-    return replace(row, way=Way.HA if fate else Way.FAILOVER, target=target, moment=moment, obstacles=tuple(why))
+    obstacles = [f"HA: {fate.why}" if fate.why else no_disks] if fate else [stays.why]
+    obstacles += [f"{rejection.node}: {rejection.why}" for rejection in stays.rejected]
+    pools = [(node.name, pool_of(facts, node.name)) for node in facts.responding_nodes if node.name != row.node]
+    replicas = [(copy_of(wants.disks, pool), name) for name, pool in pools if pool is not None and wants.disks]
+    complete = sorted((copy.moment or 0, name) for copy, name in replicas if not copy.lacks)
+    if wants.bound or (wants.disks and not complete):
+        # A node that was not read may have a replica.
+        pools_unknown = not wants.bound and bool(set(pools_unread(facts)) - {row.node})
+        reasons = wants.bound[:1] or (
+            "some ZFS pools could not be read" if pools_unknown else "no other node has a replica",
+        )
+        return replace(row, way=Way.UNKNOWN if pools_unknown else Way.NONE, obstacles=reasons)
+    moment, target = complete[-1] if complete else (None, "")
+    return replace(row, way=Way.HA if fate else Way.FAILOVER, target=target, moment=moment, obstacles=tuple(obstacles))
 
 
 def _proven(row: GuestDrill, proof: Proof | None) -> GuestDrill:
@@ -202,7 +206,7 @@ def _proven(row: GuestDrill, proof: Proof | None) -> GuestDrill:
 
 
 def _missed(row: GuestDrill, objectives: Objectives, nodes: Sequence[str]) -> Iterator[Finding]:
-    subject, other = str(row.vmid), row.target or next((one for one in nodes if one != row.node), row.node)
+    subject, other = str(row.vmid), row.target or next((node for node in nodes if node != row.node), row.node)
     guest = f"guest {subject}"
     if row.way is Way.NONE:
         message = f"{guest} would be lost if {row.node} failed"

@@ -1,4 +1,4 @@
-"""``runbook.drill``: reads the cluster, and what is known of earlier failovers and rehearsals."""
+"""``runbook.drill``: read the cluster and the records of earlier failovers and rehearsals."""
 
 from __future__ import annotations
 
@@ -10,23 +10,25 @@ from pvefleet.core.inventory import key_of
 from pvefleet.core.node_name import hint_at
 from pvefleet.engine import copies
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.runbooks import drill as judged
+from pvefleet.runbooks import drill as analysis
 from pvefleet.runbooks.drill_report import DrillReport
 from pvefleet.runbooks.proofs_command import failovers, rehearsed
 
 
 def drill(fleet: Fleet, lost: str) -> DrillReport:
-    """Return what the loss of the node *lost* would cost; of each node, where that is empty."""
+    """Predict the effect of losing the node *lost*, or of losing each node in turn if *lost* is empty."""
     names, key = [entry.name for entry in fleet.entries], key_of(lost, fleet.entries)
     if lost and key not in names:
         raise UsageError(f"--lost: hosts.toml has no node {lost} in this cluster", hint=hint_at(lost, names))
-    facts = fleet.facts(*judged.READS)
+    facts = fleet.facts(*analysis.READS)
     proofs = {}
     if fleet.nodes:
-        # Who has not answered just now is not waited for again.
-        heard = tuple(node for node in fleet.nodes if any(one.name == node.name for one in facts.responding_nodes))
+        # Do not wait a second time for nodes that have just failed to respond.
+        responding = tuple(
+            node for node in fleet.nodes if any(responder.name == node.name for responder in facts.responding_nodes)
+        )
         proofs = rehearsed(fleet.environment, facts.fingerprint)
-        for vmid, real in failovers(copies.look(site_of(replace(fleet, nodes=heard))).runs).items():
-            known = proofs.get(vmid, real)
-            proofs[vmid] = replace(known, at=max(known.at, real.at))
-    return judged.drill(facts, key, judged.Objectives(fleet.policy.rpo_seconds, fleet.policy.rto_seconds), proofs)
+        for vmid, failover in failovers(copies.look(site_of(replace(fleet, nodes=responding))).runs).items():
+            known = proofs.get(vmid, failover)
+            proofs[vmid] = replace(known, at=max(known.at, failover.at))
+    return analysis.drill(facts, key, analysis.Objectives(fleet.policy.rpo_seconds, fleet.policy.rto_seconds), proofs)

@@ -9,39 +9,40 @@ from pvefleet.cluster.report import ClusterReport
 
 
 class Way(StrEnum):
-    """How a guest would run again once its node is lost."""
+    """How a guest would be recovered after the loss of its node."""
 
     HA = "ha"
-    """HA starts it by itself."""
+    """HA restarts the guest automatically."""
     FAILOVER = "failover"
-    """By ``guest.failover``, from a copy or from shared storage."""
+    """``guest.failover`` starts the guest from a replica or from shared storage."""
     BACKUP = "backup"
-    """It has to be restored."""
+    """The guest must be restored from a backup."""
     NONE = "none"
-    """Nothing is left of it."""
+    """The guest cannot be recovered."""
     UNKNOWN = "unknown"
-    """What that depends on was not read."""
+    """The facts that decide the method could not be read."""
 
 
 @dataclass(frozen=True, slots=True)
 class GuestDrill:
-    """What the loss of its node would mean to one guest.
+    """The predicted recovery of one guest after the loss of its node.
 
     Attributes:
-        vmid: its number.
-        name: its name; empty without one.
-        node: where it is.
-        way: see :class:`Way`.
-        target: where it would start; empty for nowhere.
-        moment: when the state was that it would go on from, in seconds since the epoch; None on shared storage, and
-            where there is none.
-        age_seconds: how old that is; 0 on shared storage, None where there is none.
-        backup: what would be restored; empty for the other ways.
-        obstacles: what would stop it.
-        recovery_seconds: from the loss until it is started, without the time that people take and that it takes to
-            boot; None where it would not be.
-        measured: is that of a rehearsal? Else it is estimated.
-        proven_at: when it last went that way, in a failover or a rehearsal, UTC ISO 8601; empty for never.
+        vmid: the guest's VMID.
+        name: the guest's name; empty if it has none.
+        node: the guest's current node.
+        way: the recovery method; see :class:`Way`.
+        target: the node on which the guest would start; empty if there is none.
+        moment: the time of the replica or backup that the guest would start from, in seconds since the epoch; None on
+            shared storage, or if there is no replica or backup.
+        age_seconds: the age of that data; 0 on shared storage, None if there is no replica or backup.
+        backup: the backup that would be restored; empty for the other methods.
+        obstacles: what would block the recovery.
+        recovery_seconds: the time from the failure to the guest's start, excluding operator response and boot time;
+            None if the guest would not be started.
+        measured: True if that time was measured in a rehearsal, False if it is an estimate.
+        proven_at: when the guest was last recovered by this method, in a failover or a rehearsal, UTC ISO 8601; empty
+            if never.
     """
 
     vmid: int
@@ -60,12 +61,12 @@ class GuestDrill:
 
 @dataclass(frozen=True, slots=True)
 class DrillReport(ClusterReport):
-    """The whole of ``runbook.drill``.
+    """The report of ``runbook.drill``.
 
     Attributes:
-        lost: the node that is supposed to be lost; empty where each guest's own is, one at a time.
-        rpo_seconds, rto_seconds: the objectives of hosts.toml; None for one that it does not set.
-        guests: all but templates, node by node.
+        lost: the node that is assumed to be lost; empty if the loss of each node is assumed in turn.
+        rpo_seconds, rto_seconds: the objectives from hosts.toml; None if not set.
+        guests: all guests except templates, grouped by node.
     """
 
     about = "recovery"

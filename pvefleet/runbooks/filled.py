@@ -1,4 +1,4 @@
-"""A runbook filled in for one cluster: what is shown, printed and run, and what the journal of a run keeps."""
+"""A runbook filled in for one cluster. This form is shown, printed and run, and is stored in the run journal."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from pvefleet.runbooks.runbook import WITHIN
 
 @dataclass(frozen=True, slots=True)
 class NativeCommand:
-    """A line of shell for root.
+    """A shell command that runs as root on a node.
 
     Attributes:
-        node: where, by its name in hosts.toml.
-        prompt: that node's own name.
-        line: what is typed.
+        node: the node's name in hosts.toml.
+        prompt: the node's Proxmox VE name, which is shown in the prompt.
+        line: the command line.
     """
 
     node: str
@@ -27,11 +27,11 @@ class NativeCommand:
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """What may hold.
+    """A condition and the command that tests it.
 
     Attributes:
-        words: a clause that says it.
-        test: changes nothing, and exits with 0 where it holds.
+        words: a clause that describes the condition.
+        test: a read-only command that exits with 0 if the condition is met.
     """
 
     words: str
@@ -40,22 +40,22 @@ class Condition:
 
 @dataclass(frozen=True, slots=True)
 class FilledStep:
-    """One step. Its texts are Markdown.
+    """One step of a runbook. Its texts are Markdown.
 
     Attributes:
-        id: its number, from 1.
-        title: what it does.
-        prose: its paragraphs.
-        follows: id of the step that has to have been done, or else this one is skipped; empty for none.
-        when: it is skipped unless all of these hold.
-        before: the run stops unless these hold.
-        ask: a question; the answer no skips it.
-        human: what a person has to do, who also types the native commands.
-        ours: command lines of this tool, without its name; they stand for the native ones.
-        native: what is typed without this tool; it runs them where there is none of its own.
-        after: it is done once these hold.
-        within: seconds for each native command, and until those hold.
-        lab: what stands in for a person in a rehearsal.
+        id: the step's number, starting at 1.
+        title: the step's title.
+        prose: the paragraphs that explain the step.
+        follows: the id of a step that must have been done, otherwise this step is skipped; empty for none.
+        when: the step is skipped unless all of these conditions are met.
+        before: the run stops unless all of these conditions are met.
+        ask: a question for the operator; the answer no skips the step.
+        human: a manual action. The operator then also types the native commands.
+        ours: pvefleet command lines, without the program name. They replace the native commands.
+        native: the commands to type without pvefleet. pvefleet runs them if the step has no pvefleet commands.
+        after: the step is done once these conditions are met.
+        within: the timeout in seconds for each native command, and for the conditions after the step.
+        lab: the lines that simulate the manual action in a rehearsal.
     """
 
     id: str
@@ -75,12 +75,12 @@ class FilledStep:
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """A parameter.
+    """A parameter and its value.
 
     Attributes:
-        name: as ``--set`` has it.
-        about: what it is.
-        value: empty where nothing says it: then its name in capitals stands in the steps.
+        name: the name for ``--set``.
+        about: the parameter's description.
+        value: empty if unknown; the steps then show the name in capitals as a placeholder.
     """
 
     name: str
@@ -90,19 +90,19 @@ class Setting:
 
 @dataclass(frozen=True, slots=True)
 class Filled:
-    """A runbook for one cluster.
+    """A runbook filled in for one cluster.
 
     Attributes:
-        name: what an operator types.
+        name: the runbook's name on the command line.
         language: ``en`` or ``fr``.
-        title: what it is about.
-        when: when to use it.
-        touches: what it can cost, and whom.
-        takes: how long it usually takes.
-        intro: its first paragraphs.
-        settings: its parameters.
-        steps: those that this cluster needs.
-        then: the command that usually follows it; empty for none.
+        title: the runbook's title.
+        when: when to use the runbook.
+        touches: the possible impact, and what is affected.
+        takes: the typical duration.
+        intro: the introductory paragraphs.
+        settings: the parameters and their values.
+        steps: the steps that apply to this cluster.
+        then: the command that usually follows the runbook; empty for none.
     """
 
     name: str

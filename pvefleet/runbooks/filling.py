@@ -1,4 +1,4 @@
-"""Fills a runbook in: which of its steps this cluster needs, each with its names, numbers and commands."""
+"""Fill in a runbook: select the steps that apply to the cluster, and render their texts and commands."""
 
 from __future__ import annotations
 
@@ -20,30 +20,30 @@ from pvefleet.runbooks.templates import Templates
 
 PROGRAMS = ("fab", "pvefleet")
 PREVIOUS = "previous"
-"""As a condition: the step before was done."""
+"""The condition that the previous step was done."""
 NATIVE = re.compile(r"([^\s#]+)# +(.+)")
 _TESTED = re.compile(r"(.+?) ?: `([^`]+)`")
 _EACH = re.compile(r"([a-z_]+) in (.+)")
 
 
 def templates_for(runbook: Runbook, values: Mapping[str, Any], say: Callable[[str], str]) -> Templates:
-    """Return what fills in the pieces of a runbook, with a cluster's values and the conditions."""
+    """Return the template renderer for a runbook, with the cluster's *values* and the condition functions."""
     conditions = Conditions(say)
     return Templates(runbook.file, {**values, **{name: getattr(conditions, name) for name in NAMES}})
 
 
 def is_for(runbook: Runbook, templates: Templates) -> bool:
-    """Is it a runbook for such a cluster?"""
+    """Check whether the runbook applies to this cluster, according to its ``for`` expression."""
     with templates.at(runbook.clusters):
         return not runbook.clusters or bool(templates.value(runbook.clusters))
 
 
 def fill(runbook: Runbook, resolved: Resolved, *, every: bool = False) -> Filled:
-    """Return the runbook for the cluster and the parameters; with *every* also the steps that it does not need."""
+    """Fill in the runbook for the cluster and the parameters. With *every*, include steps that do not apply."""
     templates, steps = resolved.templates, list[FilledStep]()
     kept = False
-    for written, there in _repeated(runbook, templates):
-        step = _step(written, there, str(len(steps) + 1), steps[-1].id if kept else "", every=every)
+    for written, step_templates in _repeated(runbook, templates):
+        step = _step(written, step_templates, str(len(steps) + 1), steps[-1].id if kept else "", every=every)
         steps += [step] if step else []
         kept = step is not None
     return Filled(
@@ -61,29 +61,29 @@ def fill(runbook: Runbook, resolved: Resolved, *, every: bool = False) -> Filled
 
 
 def _repeated(runbook: Runbook, templates: Templates) -> Iterator[tuple[WrittenStep, Templates]]:
-    """Yield the steps. Those that follow one another with the same ``each`` are repeated together."""
+    """Yield each step with its renderer. Consecutive steps with the same ``each`` are repeated as a group."""
     for _, group in groupby(runbook.steps, key=lambda step: step.each.text):
         steps = list(group)
         each = steps[0].each
         if not each:
             yield from ((step, templates) for step in steps)
             continue
-        if (said := _EACH.fullmatch(each.text)) is None:
+        if (match := _EACH.fullmatch(each.text)) is None:
             raise RunbookError(runbook.file, each.line, "each: expected NAME in LIST, for example: node in nodes")
         with templates.at(each):
-            things = list(templates.value(Piece(said[2], each.line)))
-        yield from ((step, templates.plus({said[1]: thing})) for thing in things for step in steps)
+            items = list(templates.value(Piece(match[2], each.line)))
+        yield from ((step, templates.plus({match[1]: item})) for item in items for step in steps)
 
 
 def _step(written: WrittenStep, templates: Templates, id: str, previous: str, *, every: bool) -> FilledStep | None:
-    """Return a step, or None where it is known beforehand that it would be skipped."""
+    """Return the filled-in step, or None if it is already known that the step would be skipped."""
     when: list[Condition] = []
     follows = any(piece.text == PREVIOUS for piece in written.when)
-    for piece in (one for one in written.when if one.text != PREVIOUS):
-        found = _observed(piece, templates)
-        when += found.conditions if isinstance(found, Observed) else ()
+    for piece in (item for item in written.when if item.text != PREVIOUS):
+        value = _observed(piece, templates)
+        when += value.conditions if isinstance(value, Observed) else ()
         with templates.at(piece):
-            if not found and not every:
+            if not value and not every:
                 return None
     if follows and not previous and not every:
         return None
@@ -102,7 +102,7 @@ def _step(written: WrittenStep, templates: Templates, id: str, previous: str, *,
         within=written.within,
         lab=tuple(templates.lines(written.lab, "native")),
     )
-    # Where commands of ours stand for the native ones and none is needed, the tool must not run those in their place.
+    # If the step's pvefleet commands render to nothing, the native commands that they replace must not run instead.
     return replace(step, native=()) if written.ours and not step.ours else step
 
 
@@ -116,7 +116,7 @@ def _prose(pieces: tuple[Piece, ...], templates: Templates) -> tuple[str, ...]:
 
 
 def _observed(piece: Piece, templates: Templates) -> Any:
-    """Return the conditions that an item names, or else the value of its expression."""
+    """Return the conditions that an item names, or otherwise the value of its expression."""
     if (tested := _TESTED.fullmatch(piece.text)) is None:
         return templates.value(piece)
     test = _native(piece, templates.text(Piece(tested[2], piece.line), "native").strip(), templates)
@@ -125,26 +125,26 @@ def _observed(piece: Piece, templates: Templates) -> Any:
 
 def _conditions(pieces: tuple[Piece, ...], templates: Templates) -> Iterator[Condition]:
     for piece in pieces:
-        found = _observed(piece, templates)
-        if isinstance(found, Observed):
-            yield from found.conditions
-        elif type(found) is not Undefined:  # what `quorum(node) if ceph` leaves without Ceph
+        value = _observed(piece, templates)
+        if isinstance(value, Observed):
+            yield from value.conditions
+        elif type(value) is not Undefined:  # `quorum(node) if ceph` is Undefined on a cluster without Ceph.
             with templates.at(piece):
-                raise ValueError(f"{found!s:.40} is not a condition: use one of {', '.join(NAMES)}, or write a test")
+                raise ValueError(f"{value!s:.40} is not a condition: use one of {', '.join(NAMES)}, or write a test")
 
 
 def _ours(piece: Piece, line: str, templates: Templates) -> tuple[str, ...]:
     with templates.at(piece):
-        program, *words = shlex.split(line, comments=True)
-        if program not in PROGRAMS or not words:
+        program, *arguments = shlex.split(line, comments=True)
+        if program not in PROGRAMS or not arguments:
             raise ValueError(f"an sh block contains only pvefleet commands; use a console block for: {line}")
-    return tuple(words)
+    return tuple(arguments)
 
 
 def _native(piece: Piece, line: str, templates: Templates) -> NativeCommand:
-    said = NATIVE.fullmatch(line)
-    if said is None:
+    match = NATIVE.fullmatch(line)
+    if match is None:
         message = f"a native command must start with its node, as in 'pve01# uptime': {line}"
         raise RunbookError(templates.file, piece.line, message)
     keys: dict[str, str] = {node.pve: node.name for node in templates.values["nodes"]}
-    return NativeCommand(keys.get(said[1], said[1]), said[1], said[2])
+    return NativeCommand(keys.get(match[1], match[1]), match[1], match[2])

@@ -1,7 +1,7 @@
-"""Follows a runbook step by step: what is skipped, asked, run and journalled. All that it touches is handed in.
+"""Execute a runbook step by step: decide what to skip, ask, run and journal. All I/O goes through an injected object.
 
-It can be killed anywhere. Whoever goes on has the journal: steps that are over stay so, commands that have ended well
-are not given again, and a step that was begun is not skipped for what it has changed itself.
+A run can be killed at any point and resumed from its journal. Finished steps stay finished, commands that succeeded
+are not repeated, and a step that has started is not skipped because of its own changes.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from pvefleet.engine.journal import Entry, awaiting
 from pvefleet.runbooks.filled import Condition, FilledStep
 
 _PATIENCE = 15.0
-"""Seconds for which what must hold before a step is waited for: the step before may still be settling."""
+"""Seconds to wait for a step's ``before`` conditions, because the previous step may still be taking effect."""
 _STATES = {Phase.REFUSED: RunState.STOPPED, Phase.STUCK: RunState.STUCK, Phase.PAUSED: RunState.PAUSED}
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What has become of a step or of one of its commands: a phase of the journal, and why."""
+    """The result of a step or of one of its commands: a journal phase and the reason for it."""
 
     phase: str
     why: str = ""
@@ -31,55 +31,58 @@ class Outcome:
 
 @dataclass(frozen=True, slots=True)
 class Unmet:
-    """A condition in its *words* that does not hold; or why it was *unseen* whether it does."""
+    """A condition, described by *words*, that is not met. If it could not be tested, *unseen* gives the reason."""
 
     words: str
     unseen: str = ""
 
     @property
     def why(self) -> str:
-        """The reason as the operator reads it."""
+        """The reason to show to the operator."""
         if self.unseen:
             return f"could not check whether {self.words}: {self.unseen}"
         return f"condition not met: {self.words}"
 
 
 class Surroundings(Protocol):
-    """The cluster, the operator and the journal."""
+    """The interface to the cluster, the operator and the run journal."""
 
     @property
     def who(self) -> str:
-        """Who answers."""
+        """The operator's identity, as recorded in the journal."""
 
     @property
     def pause_asked(self) -> bool:
-        """Has somebody asked the run to stop?"""
+        """Whether a pause of the run has been requested."""
 
     def note(self, step: FilledStep, phase: str, why: str = "") -> None:
-        """Journal something."""
+        """Record a phase of *step* in the journal."""
 
     def show(self, step: FilledStep) -> None:
-        """Tell the operator what comes now."""
+        """Show the operator the step that is about to run."""
 
     def unmet(self, step: FilledStep, conditions: Sequence[Condition], seconds: float) -> Unmet | None:
-        """Return the first that does not hold, after so many seconds at the latest; None as soon as all do."""
+        """Wait up to *seconds* for the conditions. Return None once all are met, or else the first unmet condition."""
 
     def decide(self, question: str) -> bool | None:
-        """Return a person's answer; None where there is none."""
+        """Ask the operator a yes/no question. Return None if there is no answer."""
 
     def tick(self, step: FilledStep) -> bool:
-        """Does a person say that it is done?"""
+        """Return whether the operator confirms that the manual step is done."""
 
     def agreed(self, step: FilledStep) -> bool:
-        """May its native commands be run?"""
+        """Return whether the operator approves the native commands of *step*."""
 
     def give(self, step: FilledStep, number: int, confirm: str) -> Outcome:
-        """Run the command with that number, of ours or else a native one; *confirm* is a text that it may ask for."""
+        """Run the pvefleet command at index *number*, or the native command if the step has no pvefleet commands.
+
+        *confirm* is passed to a command that asks for a typed confirmation.
+        """
 
 
 @dataclass
 class Follower:
-    """One attempt at a run. *confirm* is what the operator has said of the step at which it goes on."""
+    """One attempt at a run. *confirm* is the operator's ``--confirm`` text for the step at which the run resumes."""
 
     steps: Sequence[FilledStep]
     past: Sequence[Entry]
@@ -88,45 +91,45 @@ class Follower:
     _last: dict[str, str] = field(default_factory=dict)
 
     def follow(self) -> RunState:
-        """Go on as far as it can, and return what the run is then."""
-        self._last = {one.step: one.phase for one in self.past if one.step and one.phase != Phase.RESULT}
+        """Run the remaining steps until the end or until one stops the run. Return the state of the run."""
+        self._last = {entry.step: entry.phase for entry in self.past if entry.step and entry.phase != Phase.RESULT}
         for step in self.steps:
             if self._last.get(step.id) in PASSED:
                 continue
-            ended = Outcome(Phase.PAUSED, "a pause was requested") if self.around.pause_asked else self._step(step)
-            self.around.note(step, ended.phase, ended.why)
-            self._last[step.id], self.confirm = ended.phase, ""
-            if ended.phase not in PASSED:
-                return _STATES[Phase(ended.phase)]
+            outcome = Outcome(Phase.PAUSED, "a pause was requested") if self.around.pause_asked else self._step(step)
+            self.around.note(step, outcome.phase, outcome.why)
+            self._last[step.id], self.confirm = outcome.phase, ""
+            if outcome.phase not in PASSED:
+                return _STATES[Phase(outcome.phase)]
         return RunState.DONE
 
     def _step(self, step: FilledStep) -> Outcome:
-        phases = [one.phase for one in self.past if one.step == step.id]
-        begun, given = Phase.INTENT in phases, phases.count(Phase.RESULT)
-        ticked = self._confirmed(step, "done")
-        if not begun and not ticked and (skipped := self._skipped(step)):
+        phases = [entry.phase for entry in self.past if entry.step == step.id]
+        begun, commands_done = Phase.INTENT in phases, phases.count(Phase.RESULT)
+        marked_done = self._confirmed(step, "done")
+        if not begun and not marked_done and (skipped := self._skipped(step)):
             return skipped
         self.around.show(step)
-        # What a person or a command has done already may well have made it untrue.
-        untouched = not (ticked or given or (begun and step.human))
+        # A manual action or a command that was already carried out may have invalidated the before conditions.
+        untouched = not (marked_done or commands_done or (begun and step.human))
         if untouched and (unmet := self.around.unmet(step, step.before, _PATIENCE)):
             return Outcome(Phase.REFUSED, unmet.why)
-        if step.ask and not (begun or ticked) and (declined := self._asked(step)):
+        if step.ask and not (begun or marked_done) and (declined := self._asked(step)):
             return declined
-        by_us = step.native and not (ticked or step.human or step.ours)
-        if by_us and given < len(step.native) and not self.around.agreed(step):
+        runs_native = step.native and not (marked_done or step.human or step.ours)
+        if runs_native and commands_done < len(step.native) and not self.around.agreed(step):
             return Outcome(Phase.PAUSED, "the operator has not approved the commands of this step")
         self.around.note(step, Phase.INTENT)
-        ended = self._act(step, given, ticked=ticked)
-        if ended.phase == Phase.DONE and (unmet := self.around.unmet(step, step.after, step.within)):
+        outcome = self._act(step, commands_done, ticked=marked_done)
+        if outcome.phase == Phase.DONE and (unmet := self.around.unmet(step, step.after, step.within)):
             return Outcome(Phase.STUCK, unmet.why)
-        return ended
+        return outcome
 
     def _confirmed(self, step: FilledStep, answer: str) -> bool:
         return same_confirmation(self.confirm, f"{step.id} {answer}")
 
     def _skipped(self, step: FilledStep) -> Outcome | None:
-        """Return why a step is left out. What was not seen is no reason for that, nor for taking it."""
+        """Return the outcome of a step that must not run, or None. A condition that cannot be tested stops the run."""
         if step.follows and self._last.get(step.follows) != Phase.DONE:
             return Outcome(SKIPPED, f"step {step.follows} was skipped")
         if (unmet := self.around.unmet(step, step.when, 0.0)) is None:
@@ -148,9 +151,9 @@ class Follower:
             return Outcome(Phase.PAUSED, awaiting(f"{step.id} done"))
         confirm = "" if self._confirmed(step, "yes") else self.confirm
         for number in range(given, len(step.ours or step.native)):
-            ended = self.around.give(step, number, confirm)
-            if ended.phase != Phase.DONE:
-                return ended
+            outcome = self.around.give(step, number, confirm)
+            if outcome.phase != Phase.DONE:
+                return outcome
             self.around.note(step, Phase.RESULT, f"command {number + 1}")
             confirm = ""
         return Outcome(Phase.DONE, f"approved by {self.around.who}" if step.ask else "")

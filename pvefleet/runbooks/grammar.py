@@ -1,4 +1,4 @@
-"""From Markdown to a runbook. What looks as if it was meant to be run or checked, and would not be, is refused."""
+"""Parse Markdown into a runbook. Text that looks like a command or condition but would be ignored is rejected."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ _TEXTS, _CODES = ("when", "touches", "takes", "for", "next"), ("fits", "unless",
 
 
 def read(text: str, *, name: str, language: str, file: str) -> Runbook:
-    """Return the runbook that *text* is; raise RunbookError where it is none."""
-    # Keyboards slip it in behind # and |, and a step, a condition or a command would be another without a word.
+    """Parse *text* as a runbook. Raise RunbookError if it is invalid."""
+    # Some keyboards insert a no-break space after # and |, which would silently change a step, condition or command.
     text = text.replace("\N{NO-BREAK SPACE}", " ")
     front = _FRONT.match(text)
     if front is None:
         raise RunbookError(file, 1, "a runbook must start with TOML front matter between two lines of +++")
     table = _FrontMatter(file, text[: front.end()], _toml(file, text, front))
-    # Blank lines in the place of the front matter: lines keep their numbers.
+    # Replace the front matter with blank lines to preserve the line numbers.
     body = "\n" * text.count("\n", 0, front.end()) + text[front.end() :]
     # Only the block structure is needed. Parsing inline markup can recurse without bound.
     tokens = MarkdownIt("commonmark").disable("inline").parse(body)
@@ -75,21 +75,23 @@ def _toml(file: str, text: str, front: re.Match[str]) -> dict[str, Any]:
         return tomllib.loads("\n" * text.count("\n", 0, front.start(1)) + front[1])
     except (ValueError, RecursionError) as error:
         line = re.search(r" \(at line (\d+)", str(error))
-        why = str(error).partition(" (at ")[0]
-        raise RunbookError(file, int(line[1]) if line else 1, f"the front matter is not valid TOML: {why}") from error
+        reason = str(error).partition(" (at ")[0]
+        raise RunbookError(
+            file, int(line[1]) if line else 1, f"the front matter is not valid TOML: {reason}"
+        ) from error
 
 
 @dataclass(frozen=True, slots=True)
 class _FrontMatter:
-    """A table of it, and the *source* in which the lines of its keys are looked for."""
+    """A table of the front matter. *source* is the text that is searched for the line numbers of its keys."""
 
     file: str
     source: str
     table: Mapping[str, Any]
 
     def line(self, key: str) -> int:
-        found = re.search(rf"(^|[.{{,] *){re.escape(key)} *[=\]]", self.source, re.MULTILINE)
-        return self.source.count("\n", 0, found.end()) + 1 if found else 1
+        match = re.search(rf"(^|[.{{,] *){re.escape(key)} *[=\]]", self.source, re.MULTILINE)
+        return self.source.count("\n", 0, match.end()) + 1 if match else 1
 
     def error(self, key: str, what: str) -> RunbookError:
         return RunbookError(self.file, self.line(key), f"{key}: {what}")
@@ -106,7 +108,7 @@ class _FrontMatter:
 
     def texts(self, key: str) -> tuple[str, ...]:
         value = self.table.get(key, [])
-        if not isinstance(value, list) or not all(isinstance(one, str) and one for one in value):
+        if not isinstance(value, list) or not all(isinstance(item, str) and item for item in value):
             raise self.error(key, "expected a list of quoted strings")
         return tuple(value)
 
@@ -122,17 +124,19 @@ def _near(word: str, known: tuple[str, ...]) -> str:
 
 
 def _parameters(front: _FrontMatter) -> Iterator[Parameter]:
-    every = front.below("parameters")
-    for name in every.table:
-        one = every.below(name)
-        one.only("is", "about", "from", "default", "rehearse")
-        kind = one.text("is").text or ParameterKind.TEXT
+    tables = front.below("parameters")
+    for name in tables.table:
+        table = tables.below(name)
+        table.only("is", "about", "from", "default", "rehearse")
+        kind = table.text("is").text or ParameterKind.TEXT
         if not _NAME.fullmatch(name):
-            raise every.error(name, "a parameter name may contain only lowercase letters, digits and _")
+            raise tables.error(name, "a parameter name may contain only lowercase letters, digits and _")
         if kind not in set(ParameterKind):
-            raise every.error(name, f"unknown parameter type {kind}{_near(kind, tuple(ParameterKind))}")
-        about = one.text("about", needed=True).text
-        yield Parameter(name, ParameterKind(kind), about, one.texts("from"), one.text("default"), one.text("rehearse"))
+            raise tables.error(name, f"unknown parameter type {kind}{_near(kind, tuple(ParameterKind))}")
+        about = table.text("about", needed=True).text
+        yield Parameter(
+            name, ParameterKind(kind), about, table.texts("from"), table.text("default"), table.text("rehearse")
+        )
 
 
 def _line(block: SyntaxTreeNode) -> int:
@@ -164,7 +168,7 @@ def _step(file: str, blocks: list[SyntaxTreeNode]) -> WrittenStep:
 
 
 def _parts(file: str, block: SyntaxTreeNode, lead: str = "") -> Iterator[tuple[str, Piece]]:
-    """Yield what a block is to its step; prose as lines that begin with *lead*."""
+    """Yield the step fields that a block provides, as (field, piece). Lines of prose are prefixed with *lead*."""
     line = _line(block)
     if block.type in ("paragraph", "heading"):
         yield "prose", Piece(f"**{_inline(block)}**" if block.type == "heading" else lead + _inline(block), line)
@@ -176,7 +180,7 @@ def _parts(file: str, block: SyntaxTreeNode, lead: str = "") -> Iterator[tuple[s
                 "a code block must be ```sh (pvefleet commands), ```console (native commands) or ```text (display)"
             )
             raise RunbookError(file, line, message)
-        yield from (("prose", Piece(f"    {one}", line)) for one in block.content.splitlines())
+        yield from (("prose", Piece(f"    {text}", line)) for text in block.content.splitlines())
     elif block.type == "html_block":
         if lab := _LAB.fullmatch(block.content):
             yield "lab", Piece(lab[1], line + 1)
@@ -191,14 +195,14 @@ def _parts(file: str, block: SyntaxTreeNode, lead: str = "") -> Iterator[tuple[s
 
 
 def _item(file: str, item: SyntaxTreeNode) -> tuple[str, Piece] | None:
-    """Return what an item of a list says of its step; None where it is prose."""
-    said = (
+    """Return the step field that a list item sets, as (field, piece), or None if the item is prose."""
+    match = (
         _ITEM.fullmatch(_inline(item.children[0])) if item.children and item.children[0].type == "paragraph" else None
     )
-    if said is None or not (said[1].islower() or said[1].lower() in _ITEMS):
+    if match is None or not (match[1].islower() or match[1].lower() in _ITEMS):
         return None
-    if said[1] not in _ITEMS:
-        raise RunbookError(file, _line(item), f"unknown step item {said[1]}{_near(said[1], _ITEMS)}")
-    if not said[2]:
-        raise RunbookError(file, _line(item), f"step item {said[1]} has no value")
-    return _SEVERAL.get(said[1], said[1]), Piece(said[2], _line(item))
+    if match[1] not in _ITEMS:
+        raise RunbookError(file, _line(item), f"unknown step item {match[1]}{_near(match[1], _ITEMS)}")
+    if not match[2]:
+        raise RunbookError(file, _line(item), f"step item {match[1]} has no value")
+    return _SEVERAL.get(match[1], match[1]), Piece(match[2], _line(item))

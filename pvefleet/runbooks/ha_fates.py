@@ -1,4 +1,4 @@
-"""What HA would make of its guests on a node that is lost, or emptied."""
+"""Predict what HA would do with the HA guests of a node that is lost or drained."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from pvefleet.ha.what_if_report import GuestFate
 
 
 def ha_fates(facts: ClusterFacts, node: str, *, drained: bool = False) -> Mapping[int, GuestFate]:
-    """Return them by their numbers; none where that cannot be told."""
+    """Return the prediction for each HA guest of *node* by VMID. The result is empty if no prediction is possible."""
     try:
         report = what_if(facts, Supposition(drained=(node,)) if drained else Supposition(lost=(node,)))
     except Refused:
         return {}
-    return {one.vmid: one for one in report.guests if one.under_ha and one.source == node}
+    return {guest.vmid: guest for guest in report.guests if guest.under_ha and guest.source == node}

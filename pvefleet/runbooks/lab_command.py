@@ -1,4 +1,4 @@
-"""A lab, as a process of its own that takes orders: it ends with this one."""
+"""Control a lab in a child process, which reads requests from stdin and exits with this process."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _TYPE = "type "
 
 @dataclass(frozen=True, slots=True)
 class RehearsalLab:
-    """A lab that runs. Its *environment* leads to its own hosts.toml and runs, and never to the cluster's."""
+    """A running lab. Its *environment* points to the lab's hosts.toml and runs, never to the real cluster's."""
 
     process: subprocess.Popen[str]
     folder: Path
@@ -35,7 +35,7 @@ class RehearsalLab:
     commands: OwnCommands
 
     def order(self, *words: str) -> None:
-        """Have the lab do something; raise Refused where it cannot."""
+        """Send a request to the lab and wait for it to finish. Raise Refused if it fails."""
         assert self.process.stdin is not None
         with suppress(BrokenPipeError):
             self.process.stdin.write(f"{json.dumps(words)}\n")
@@ -43,34 +43,34 @@ class RehearsalLab:
         self.answered()
 
     def answered(self) -> None:
-        """Wait for its answer; raise Refused where that is an error."""
+        """Wait for the lab's reply. Raise Refused if the reply is an error."""
         assert self.process.stdout is not None
         answer = json.loads(self.process.stdout.readline() or '{"error": "the lab process has exited"}')
         if "error" in answer:
             raise Refused(f"the rehearsal lab failed: {answer['error']}", hint="no changes were made to the cluster")
 
     def play(self, lines: Sequence[str]) -> None:
-        """Do what a runbook says for the lab: orders, lines of shell, commands of ours."""
-        for line in (one for one in lines if not one.startswith(_TYPE)):
+        """Run the lines of a runbook's lab block: lab requests, shell commands and pvefleet commands."""
+        for line in (line for line in lines if not line.startswith(_TYPE)):
             if native := NATIVE.fullmatch(line):
                 self.order("shell", native[1], native[2])
-            elif (words := shlex.split(line))[0] not in PROGRAMS:
-                self.order(words[0].removeprefix("lab."), *words[1:])
+            elif (arguments := shlex.split(line))[0] not in PROGRAMS:
+                self.order(arguments[0].removeprefix("lab."), *arguments[1:])
             else:
                 with self.fleet() as fleet:
-                    if code := self.commands.run(fleet, words[1:]):
+                    if code := self.commands.run(fleet, arguments[1:]):
                         raise Refused(f"{line} failed in the rehearsal lab with exit code {code}")
 
     def act(self, step: FilledStep) -> None:
-        """Do a person's step: what the runbook has for the lab, then its native commands, as on the console."""
+        """Simulate a manual step: run its lab block, then its native commands as if typed on the console."""
         self.play(step.lab)
-        typed = "".join(f"{line.removeprefix(_TYPE)}\n" for line in step.lab if line.startswith(_TYPE))
+        stdin_text = "".join(f"{line.removeprefix(_TYPE)}\n" for line in step.lab if line.startswith(_TYPE))
         for command in step.native:
-            self.order("shell", command.prompt, command.line, typed)
+            self.order("shell", command.prompt, command.line, stdin_text)
 
     @contextmanager
     def fleet(self) -> Iterator[Fleet]:
-        """Give its cluster, with connections of its own."""
+        """Yield the lab's fleet with new connections, and close them afterwards."""
         from pvefleet.fleet.ssh.connect import ssh_nodes
 
         inventory = load(self.folder / "hosts.toml")
@@ -88,13 +88,13 @@ class RehearsalLab:
 def lab_in(
     folder: Path, environment: Environment, commands: OwnCommands, spec: Mapping[str, Any] | None = None
 ) -> Iterator[RehearsalLab]:
-    """Give a new lab of that *spec*, or the one that runs in *folder*. Nobody is asked anything about it."""
+    """Start a lab from *spec*, or attach to the lab that runs in *folder*. Commands on the lab never prompt."""
     if commands.on_node:
         raise Refused("pvefleet.pyz does not include the lab", hint="run the rehearsal on a workstation")
     variables = {name: value for name, value in environment.variables.items() if name != CLUSTER}
     variables |= {"PVEFLEET_HOSTS": str(folder / "hosts.toml"), "PVEFLEET_STATE": str(folder / "rehearsal")}
     argv = [sys.executable, "-P", "-m", "lab.driver", str(folder), *([json.dumps(spec)] if spec else [])]
-    # In a session of its own: Ctrl-C is for us, and it ends once we stop talking.
+    # A separate session keeps Ctrl-C from reaching the lab process, which exits when its stdin is closed.
     with subprocess.Popen(
         argv,
         env=variables | {"PYTHONPATH": str(project_root())},

@@ -1,4 +1,4 @@
-"""``runbook.lint``: reads the files, and what earlier reports have left of the guests' numbers. No node is asked."""
+"""``runbook.lint``: read the runbook files and the VMIDs that earlier reports have cached. No node is contacted."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ _NO_GUESTS = f"VMIDs were not checked because no guest list is cached on this wo
 
 
 def lint(fleet: Fleet, commands: OwnCommands, name: str) -> LintReport:
-    """Return the mistakes of one runbook, or of all."""
-    every = [named(fleet.environment, name)] if name else list(library(fleet.environment).values())
+    """Check the runbook *name*, or all runbooks if *name* is empty."""
+    runbooks = [named(fleet.environment, name)] if name else list(library(fleet.environment).values())
     guests = known_names(fleet.environment, [fleet.cluster]).guests or None
     values = sample_values(fleet.cluster, fleet.entries)
-    found: list[str] = []
-    for versions in every:
-        read = {}
+    errors: list[str] = []
+    for versions in runbooks:
+        parsed = {}
         for language, file in versions.items():
             try:
-                read[language] = file.read()
+                parsed[language] = file.read()
             except UsageError as error:
-                found.append(error.message)
+                errors.append(error.message)
             else:
-                found += mistakes(read[language], values, commands.read, guests)
-        if english := read.pop(ENGLISH, None):
-            found += [text for other in read.values() for text in differences(english, other)]
-    code = ExitCode.CRITICAL if found else ExitCode.OK
-    return LintReport(fleet.cluster, sum(map(len, every)), tuple(found), () if guests else (_NO_GUESTS,), code)
+                errors += mistakes(parsed[language], values, commands.read, guests)
+        if english := parsed.pop(ENGLISH, None):
+            errors += [text for other in parsed.values() for text in differences(english, other)]
+    code = ExitCode.CRITICAL if errors else ExitCode.OK
+    return LintReport(fleet.cluster, sum(map(len, runbooks)), tuple(errors), () if guests else (_NO_GUESTS,), code)

@@ -1,4 +1,4 @@
-"""A runbook for paper: Markdown, or one page of HTML made of that. It asks for nothing but a root shell."""
+"""Render a runbook for printing, as Markdown or as one HTML page. Following the printout needs only a root shell."""
 
 from __future__ import annotations
 
@@ -26,16 +26,16 @@ _STOP = _("Stop if a command prints an error or `STOP`: do not type the next lin
 
 
 def print_paper(report: PaperReport, console: Console) -> None:
-    """Print the Markdown as it is, however wide the terminal is."""
+    """Print the Markdown without wrapping it to the terminal's width."""
     console.out(paper(report), highlight=False)
 
 
 def paper_page(report: PaperReport) -> str:
-    """Return it as a page. Each command has a hanging indent: one that takes several lines is still seen to be one."""
+    """Return the runbook as an HTML page. Commands have a hanging indent, so a wrapped command still reads as one."""
     from pvefleet.views.page import page
 
     tokens = markdown().parse(paper(report))
-    for token in (one for one in tokens if one.type == "fence"):
+    for token in (token for token in tokens if token.type == "fence"):
         lines = "".join(f"<span>{escape(line)}</span>" for line in token.content.splitlines())
         token.type, token.content = "html_block", f"<pre>{lines}</pre>\n"
     renderer: Any = markdown().renderer
@@ -45,7 +45,7 @@ def paper_page(report: PaperReport) -> str:
 
 
 def paper(report: PaperReport) -> str:
-    """Return the Markdown. Each copy is whole by itself."""
+    """Return the Markdown. Each copy of the runbook is self-contained."""
     return "\n\n".join(block for copy in report.copies for block in _copy(report, copy, translator(copy.language)))
 
 
@@ -53,11 +53,13 @@ def _copy(report: PaperReport, copy: Filled, say: Say) -> Iterator[str]:
     yield f"# {copy.title}"
     yield from _prose(copy.intro)
     heads = ((_("When:"), copy.when), (_("Impact:"), copy.touches), (_("Duration:"), copy.takes))
-    said = [f"- **{say(label)}** {as_text(text)}" for label, text in heads]
-    said += [f"- **{as_text(one.value or one.name.upper())}**: {as_text(one.about)}" for one in copy.settings]
-    yield "\n".join(said)
+    items = [f"- **{say(label)}** {as_text(text)}" for label, text in heads]
+    items += [
+        f"- **{as_text(setting.value or setting.name.upper())}**: {as_text(setting.about)}" for setting in copy.settings
+    ]
+    yield "\n".join(items)
     rows: list[tuple[str, ...]] = [(say(_("Node")), "SSH", "corosync", "BMC"), ("---",) * 4]
-    rows += [tuple(map(as_text, (one.name, one.login, ", ".join(one.links), one.bmc))) for one in report.nodes]
+    rows += [tuple(map(as_text, (node.name, node.login, ", ".join(node.links), node.bmc))) for node in report.nodes]
     yield "\n".join(f"| {' | '.join(row)} |" for row in rows)
     age = say(
         _("This page shows cluster {cluster} at {time}. Print it again when guests, replicas or addresses change.")
@@ -89,8 +91,8 @@ def _typed(command: NativeCommand) -> str:
 
 def _tests(label: str, conditions: tuple[Condition, ...]) -> Iterator[str]:
     if conditions:
-        yield _led(label, "; ".join(one.words for one in conditions))
-        yield _fenced("console", (f"{one.test} && echo yes || echo no" for one in conditions))
+        yield _led(label, "; ".join(condition.words for condition in conditions))
+        yield _fenced("console", (f"{condition.test} && echo yes || echo no" for condition in conditions))
 
 
 def _step(step: FilledStep, say: Say) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""The values of a runbook's parameters: what is set, else what the findings are about, else their defaults."""
+"""Resolve a runbook's parameters: from ``--set``, otherwise from the subjects of findings, otherwise from defaults."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ _AMONG = {ParameterKind.NODE: "nodes", ParameterKind.GUEST: "guests", ParameterK
 
 @dataclass(frozen=True, slots=True)
 class Resolved:
-    """The templates with the parameters among their values; *choices* are subjects of which nobody has named one."""
+    """The resolved parameters, and a renderer whose values include them.
+
+    *choices* has the candidates for each unset parameter for which the findings name more than one subject.
+    """
 
     templates: Templates
     settings: tuple[Setting, ...]
@@ -29,7 +32,7 @@ class Resolved:
 
 
 def read_settings(typed: Sequence[str]) -> dict[str, str]:
-    """Return what the values of ``--set`` say."""
+    """Parse the ``NAME=VALUE`` arguments of ``--set``."""
     pairs = [text.partition("=") for text in typed]
     for name, _, value in pairs:
         if not (name and value):
@@ -45,76 +48,80 @@ def resolve(
     *,
     rehearsing: bool = False,
 ) -> Resolved:
-    """Return every parameter's value; where there is none, its name in capitals stands in."""
-    names = [one.name for one in runbook.parameters]
+    """Resolve every parameter. A parameter without a value gets its name in capitals as a placeholder."""
+    names = [parameter.name for parameter in runbook.parameters]
     for name in sorted(given.keys() - set(names)):
         hint = f"its parameters are: {', '.join(names)}" if names else "this runbook has no parameters"
         raise UsageError(f"runbook {runbook.name} has no parameter {name}", hint=hint)
     settings, choices = [], {}
-    for one in runbook.parameters:
-        text = given.get(one.name) or (templates.text(one.rehearse, "plain").strip() if rehearsing else "")
-        subjects = () if text else _subjects(one, templates.values, findings)
+    for parameter in runbook.parameters:
+        text = given.get(parameter.name) or (templates.text(parameter.rehearse, "plain").strip() if rehearsing else "")
+        subjects = () if text else _subjects(parameter, templates.values, findings)
         if len(subjects) > 1:
-            choices[one.name] = subjects
+            choices[parameter.name] = subjects
         elif not text:
-            text = subjects[0] if subjects else templates.text(one.default, "plain").strip()
-        value = _value(one, text, templates.values) if text else None
-        if text and value is None and one.name in given:
-            raise _unknown(one, text, templates.values)
-        settings.append(Setting(one.name, one.about, "" if value is None else str(value)))
-        templates = templates.plus({one.name: stand_in(one, templates.values) if value is None else value})
+            text = subjects[0] if subjects else templates.text(parameter.default, "plain").strip()
+        value = _value(parameter, text, templates.values) if text else None
+        if text and value is None and parameter.name in given:
+            raise _unknown(parameter, text, templates.values)
+        settings.append(Setting(parameter.name, parameter.about, "" if value is None else str(value)))
+        templates = templates.plus({parameter.name: stand_in(parameter, templates.values) if value is None else value})
     return Resolved(templates, tuple(settings), choices)
 
 
 def require_all(runbook: Runbook, resolved: Resolved) -> None:
-    """Raise UsageError where a parameter has no value."""
-    for one in resolved.settings:
-        if not one.value:
-            choices = resolved.choices.get(one.name, ())
+    """Raise UsageError if a parameter has no value."""
+    for setting in resolved.settings:
+        if not setting.value:
+            choices = resolved.choices.get(setting.name, ())
             raise UsageError(
-                f"runbook {runbook.name} requires the parameter {one.name} ({one.about})"
+                f"runbook {runbook.name} requires the parameter {setting.name} ({setting.about})"
                 + (f": one of {listed(choices)}" if choices else ""),
-                hint=f"add --set {one.name}={choices[0] if choices else one.name.upper()}",
+                hint=f"add --set {setting.name}={choices[0] if choices else setting.name.upper()}",
             )
 
 
 def _subjects(parameter: Parameter, values: Mapping[str, Any], findings: Sequence[Finding]) -> tuple[str, ...]:
-    """Return what the findings are about that have the first of its codes which occurs."""
+    """Return the valid subjects of the findings for the first of the parameter's codes that has any."""
     for code in parameter.codes:
-        found = [one.subject for one in findings if one.code.startswith(code)]
+        subjects = [finding.subject for finding in findings if finding.code.startswith(code)]
         if parameter.kind is ParameterKind.GUEST:
-            # That of a snapshot is 100/NAME.
-            found = [one.partition("/")[0] for one in found]
-        if fit := tuple(dict.fromkeys(one for one in found if _value(parameter, one, values) is not None)):
-            return fit
+            # The subject of a snapshot finding is 100/NAME.
+            subjects = [subject.partition("/")[0] for subject in subjects]
+        if valid := tuple(
+            dict.fromkeys(subject for subject in subjects if _value(parameter, subject, values) is not None)
+        ):
+            return valid
     return ()
 
 
 def _value(parameter: Parameter, text: str, values: Mapping[str, Any]) -> Any:
-    """Return what a text stands for; None where it is no such thing."""
+    """Convert *text* to a value of the parameter's kind. Return None if it is not a valid value."""
     if parameter.kind is ParameterKind.TEXT:
         return text
     if parameter.kind is ParameterKind.NETWORK_STORAGE:
         return None if text in values["other_storages"] else text
     if parameter.kind is ParameterKind.NUMBER:
         return int(text) if text.isascii() and text.isdecimal() else None
-    among = values[_AMONG[parameter.kind]]
-    nearly = (one for one in among if isinstance(one, NodeValue) and same_host(text, one.pve))
-    return next((one for one in among if str(one) == text), next(nearly, None))
+    candidates = values[_AMONG[parameter.kind]]
+    same_hosts = (
+        candidate for candidate in candidates if isinstance(candidate, NodeValue) and same_host(text, candidate.pve)
+    )
+    return next((candidate for candidate in candidates if str(candidate) == text), next(same_hosts, None))
 
 
 def _unknown(parameter: Parameter, text: str, values: Mapping[str, Any]) -> UsageError:
     if parameter.kind is ParameterKind.NETWORK_STORAGE:
         message = f"--set {parameter.name}={text}: {text} is not a network share, so this runbook does not apply"
         return UsageError(message, hint=f"check the storages: {PROGRAM} cluster.check --only STO")
-    there = [str(one) for one in values.get(_AMONG.get(parameter.kind, ""), ())]
-    hint = hint_at(text, there) if parameter.kind is ParameterKind.NODE else there and f"valid values: {listed(there)}"
+    valid = [str(value) for value in values.get(_AMONG.get(parameter.kind, ""), ())]
+    hint = hint_at(text, valid) if parameter.kind is ParameterKind.NODE else valid and f"valid values: {listed(valid)}"
     problem = "not a number" if parameter.kind is ParameterKind.NUMBER else f"no such {parameter.kind} was found"
     return UsageError(f"--set {parameter.name}={text}: {problem}", hint=hint or "")
 
 
 def stand_in(parameter: Parameter, values: Mapping[str, Any]) -> Any:
-    """Return what is in the place of a value that nobody knows yet."""
+    """Return the placeholder for a parameter whose value is not known yet."""
     name = parameter.name.upper()
 
     def node(called: str) -> NodeValue:

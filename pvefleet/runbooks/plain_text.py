@@ -1,4 +1,4 @@
-"""A runbook's Markdown, for where there is no markup: terminals, journals, pages."""
+"""Convert a runbook's Markdown to plain text for terminals, journals and HTML pages."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from markdown_it import MarkdownIt
 
 @cache
 def markdown() -> MarkdownIt:
-    """Return the parser of what was filled in. HTML in it stays text, and no picture is fetched."""
+    """Return the Markdown parser for filled-in runbooks. It treats HTML as text and does not load images."""
     return MarkdownIt("commonmark", {"html": False}).enable("table").disable("image")
 
 
 def spans(text: str) -> Iterator[tuple[str, bool]]:
-    """Yield the parts of a line, and of each whether it is code. A link has its address behind it."""
+    """Yield the spans of a line as (text, is_code). A link is followed by its URL."""
     address = ""
     for token in (part for line in markdown().parseInline(text) for part in line.children or ()):
         if token.type == "link_open":

@@ -1,4 +1,4 @@
-"""When guests have last run on elsewhere: by the failovers that journals know, and the rehearsals of this machine."""
+"""When each guest was last recovered on another node, according to run journals and this workstation's rehearsals."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ FORMAT = 1
 
 
 def failovers(runs: Iterable[KnownRun], *, since: float | None = None) -> dict[int, Proof]:
-    """Return the last failover of each guest; with its seconds where it is known *since* when its node was lost."""
-    found: dict[int, Proof] = {}
-    for run in sorted(runs, key=lambda one: one.header.id):
+    """Return the last failover of each guest. It includes the duration if *since*, the time of the loss, is given."""
+    proofs: dict[int, Proof] = {}
+    for run in sorted(runs, key=lambda run: run.header.id):
         if run.header.procedure == "guest.failover" and state(run.entries) is RunState.DONE:
             at = run.entries[-1].at
             proof = Proof(at, None if since is None else round(moment(at) - since))
-            found |= {int(one["vmid"]): proof for one in json.loads(run.header.premise)["going"]}
-    return found
+            proofs |= {int(guest["vmid"]): proof for guest in json.loads(run.header.premise)["going"]}
+    return proofs
 
 
 def _file(environment: Environment) -> Path:
@@ -34,21 +34,23 @@ def _file(environment: Environment) -> Path:
 
 
 def keep(environment: Environment, cluster: ClusterFingerprint, runbook: str, proofs: Mapping[int, Proof]) -> None:
-    """Write down a rehearsal that has ended well; raises OSError."""
-    guests = {str(vmid): one.seconds for vmid, one in proofs.items()}
-    said = {"format": FORMAT, "authkey": cluster.authkey, "runbook": runbook, "at": environment.timestamp()}
+    """Record a successful rehearsal. Raise OSError if the file cannot be written."""
+    guests = {str(vmid): proof.seconds for vmid, proof in proofs.items()}
+    record = {"format": FORMAT, "authkey": cluster.authkey, "runbook": runbook, "at": environment.timestamp()}
     _file(environment).parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     with _file(environment).open("a", encoding="utf-8") as file:
-        file.write(f"\n{json.dumps(said | {'guests': guests})}\n")
+        file.write(f"\n{json.dumps(record | {'guests': guests})}\n")
 
 
 def rehearsed(environment: Environment, cluster: ClusterFingerprint) -> dict[int, Proof]:
-    """Return the last rehearsal of each guest of this cluster. A line that is damaged proves nothing."""
-    found: dict[int, Proof] = {}
+    """Return the last rehearsal of each guest of this cluster. Damaged lines are ignored."""
+    proofs: dict[int, Proof] = {}
     with suppress(OSError):
         for line in _file(environment).read_text(encoding="utf-8", errors="replace").splitlines():
             with suppress(ValueError, LookupError, TypeError, AttributeError):
-                said = json.loads(line)
-                if said["format"] == FORMAT and said["authkey"] == cluster.authkey:
-                    found |= {int(vmid): Proof(str(said["at"]), int(took)) for vmid, took in said["guests"].items()}
-    return found
+                record = json.loads(line)
+                if record["format"] == FORMAT and record["authkey"] == cluster.authkey:
+                    proofs |= {
+                        int(vmid): Proof(str(record["at"]), int(took)) for vmid, took in record["guests"].items()
+                    }
+    return proofs

@@ -1,4 +1,4 @@
-"""``runbook.rehearse``: makes a lab like the cluster, breaks it as the runbook says, and follows that, timed."""
+"""``runbook.rehearse``: model a lab on the cluster, inject the runbook's fault, then run the runbook and time it."""
 
 from __future__ import annotations
 
@@ -38,18 +38,18 @@ from pvefleet.status.check_command import checked
 from pvefleet.views.present import present_aside
 
 _LONGEST = 600.0
-"""Seconds that a step is waited for. A cluster may copy its data for a day; on a lab that means it hangs."""
+"""The longest step timeout, in seconds. A real cluster may copy data for a day, but on a lab a long step is hung."""
 _SETTLES = 90.0
 _PAUSE = 2.0
 _FAILED_JOBS = (REPLICATION_KEEPS_FAILING, REPLICATION_FAILED)
 _NO_FAULTS = (*OF_THE_PAST, GROUPS_NOT_MIGRATED, LINK_SLOW)
-"""What tells of the last hour, which the lab was broken in; what only a genuine HA manager does; and how busy the
-machine is that the lab runs on."""
+"""Findings that do not fail a rehearsal: those about the last hour, which includes the injected fault; those that only
+a real CRM resolves; and those caused by load on the lab's host."""
 
 
 @dataclass(frozen=True, slots=True)
 class Broken:
-    """A lab that was broken for a runbook: with which parameters, since when, and what was wrong before."""
+    """An injected fault: the runbook's parameters, the time of the injection, and the findings that existed before."""
 
     settings: tuple[str, ...]
     since: float
@@ -59,88 +59,99 @@ class Broken:
 def rehearse(fleet: Fleet, commands: OwnCommands, name: str, settings: Sequence[str]) -> RehearsalReport:
     """Rehearse a runbook. The cluster is only read."""
     file = in_language(named(fleet.environment, name), ENGLISH)
-    look = looked_at(fleet, name, settings, ENGLISH)
-    resolved = look.resolved()
-    if not is_for(look.runbook, look.templates):
-        raise Refused(look.report(resolved).refusal)
-    like, own = twin(look.facts), {entry.name: entry.pve_name for entry in fleet.entries}
+    context = looked_at(fleet, name, settings, ENGLISH)
+    resolved = context.resolved()
+    if not is_for(context.runbook, context.templates):
+        raise Refused(context.report(resolved).refusal)
+    model, pve_names = twin(context.facts), {entry.name: entry.pve_name for entry in fleet.entries}
     fleet.close()
-    given = [f"{key}={own.get(value, value)}" for key, value in look.given.items()]
+    given = [f"{key}={pve_names.get(value, value)}" for key, value in context.given.items()]
     with tempfile.TemporaryDirectory(prefix="pvefleet-rehearsal-") as folder:
         present_aside(f"starting a local lab modeled on {fleet.cluster}; no changes are made to the cluster")
-        with lab_in(Path(folder), fleet.environment, commands, like.spec) as lab:
-            for order in like.orders:
+        with lab_in(Path(folder), fleet.environment, commands, model.spec) as lab:
+            for order in model.orders:
                 lab.order(*order)
             report, proofs = rehearse_on(lab, str(file.place), broken(lab, str(file.place), given))
     if not report.exit_code:
         try:
-            proofs_command.keep(fleet.environment, look.facts.fingerprint, file.name, proofs)
+            proofs_command.keep(fleet.environment, context.facts.fingerprint, file.name, proofs)
         except OSError as error:
             present_aside(f"could not save the rehearsal's result for runbook.drill: {error.strerror}")
-    return replace(report, unlike=like.unlike)
+    return replace(report, unlike=model.unlike)
 
 
 def broken(lab: RehearsalLab, name: str, settings: Sequence[str]) -> Broken:
-    """Break a lab for a runbook, once HA has taken up its guests."""
-    faults(lab, lambda one: one.code.startswith("HAV") and one.severity is Severity.CRITICAL)
+    """Wait until HA has started its guests, then inject the runbook's fault into the lab."""
+    faults(lab, lambda finding: finding.code.startswith("HAV") and finding.severity is Severity.CRITICAL)
     with lab.fleet() as fleet:
-        look = looked_at(fleet, name, settings, ENGLISH)
-    resolved = look.resolved(rehearsing=True)
-    chosen = {*look.given, *(one.name for one in look.runbook.parameters if one.rehearse)}
-    for one in (one for one in resolved.settings if one.name in chosen and not one.value):
-        message = f"cannot rehearse: this cluster has no suitable value for parameter {one.name} ({one.about})"
-        raise Refused(message, hint=f"add --set {one.name}={one.name.upper()}")
+        context = looked_at(fleet, name, settings, ENGLISH)
+    resolved = context.resolved(rehearsing=True)
+    chosen = {*context.given, *(parameter.name for parameter in context.runbook.parameters if parameter.rehearse)}
+    for setting in (setting for setting in resolved.settings if setting.name in chosen and not setting.value):
+        message = f"cannot rehearse: this cluster has no suitable value for parameter {setting.name} ({setting.about})"
+        raise Refused(message, hint=f"add --set {setting.name}={setting.name.upper()}")
     since = lab.environment.clock()
-    lab.play(resolved.templates.lines(look.runbook.lab, "native"))
-    before = frozenset((one.code, one.subject) for one in look.findings)
-    return Broken(tuple(f"{one.name}={one.value}" for one in resolved.settings if one.name in chosen), since, before)
+    lab.play(resolved.templates.lines(context.runbook.lab, "native"))
+    before = frozenset((finding.code, finding.subject) for finding in context.findings)
+    return Broken(
+        tuple(f"{setting.name}={setting.value}" for setting in resolved.settings if setting.name in chosen),
+        since,
+        before,
+    )
 
 
 def faults(lab: RehearsalLab, counts: Callable[[Finding], bool]) -> tuple[Finding, ...]:
-    """Return the findings that count, once there are none or the lab has had its time."""
+    """Poll until no finding satisfies *counts* or the timeout expires. Return the findings that remain."""
     end = lab.environment.monotonic() + _SETTLES
     with lab.fleet() as fleet:
-        while (found := tuple(filter(counts, checked(fleet)[1].findings))) and lab.environment.monotonic() < end:
-            # A job that has met a node that was away is tried again by itself, but only after five minutes.
-            for job, node in product([one.subject for one in found if one.code in _FAILED_JOBS], fleet.entries):
+        while (findings := tuple(filter(counts, checked(fleet)[1].findings))) and lab.environment.monotonic() < end:
+            # A job that failed on an offline node is retried automatically, but only after five minutes.
+            for job, node in product(
+                [finding.subject for finding in findings if finding.code in _FAILED_JOBS], fleet.entries
+            ):
                 lab.order("shell", node.pve_name, shlex.join(("pvesr", "run", "--id", job)) + " || true")
             lab.environment.pause(_PAUSE)
-    return found
+    return findings
 
 
 def is_new(before: Collection[tuple[str, str]]) -> Callable[[Finding], bool]:
-    """Return what tells whether a finding is a fault that the lab did not have before it was broken."""
-    return lambda one: (
-        not (one.severity is Severity.INFO or one.code in _NO_FAULTS or (one.code, one.subject) in before)
+    """Return a predicate for findings that are faults and did not exist before the fault was injected."""
+    return lambda finding: (
+        not (
+            finding.severity is Severity.INFO or finding.code in _NO_FAULTS or (finding.code, finding.subject) in before
+        )
     )
 
 
 def rehearse_on(lab: RehearsalLab, name: str, state: Broken) -> tuple[RehearsalReport, Mapping[int, Proof]]:
-    """Follow a runbook on a broken lab, as a person would who says yes and types what is asked for."""
+    """Run a runbook on a lab with an injected fault, as an operator who answers yes and gives every confirmation."""
     options = ChangeOptions(yes=True)
     with lab.fleet() as fleet:
-        look = looked_at(fleet, name, state.settings, ENGLISH)
-        report = begin(fleet, lab.commands, replace(look, runbook=look.runbook.hurried(_LONGEST)), options)
+        context = looked_at(fleet, name, state.settings, ENGLISH)
+        report = begin(fleet, lab.commands, replace(context, runbook=context.runbook.hurried(_LONGEST)), options)
         assert isinstance(report, RunReport)
-        here = site_of(replace(fleet, nodes=()))
-        (header,) = (one.header for one in _journals(here) if one.header.id == report.id)
+        local_context = site_of(replace(fleet, nodes=()))
+        (header,) = (run.header for run in _journals(local_context) if run.header.id == report.id)
         filled = filled_of(header)
-        while at := next((one for one in report.steps if awaited(one)), None):
-            if awaited(at) == f"{at.id} done":
-                lab.act(filled.steps[int(at.id) - 1])
-            resumed = resume_run(fleet, report.id, replace(options, confirm=awaited(at)), lab.commands)
+        while paused := next((step for step in report.steps if awaited(step)), None):
+            if awaited(paused) == f"{paused.id} done":
+                lab.act(filled.steps[int(paused.id) - 1])
+            resumed = resume_run(fleet, report.id, replace(options, confirm=awaited(paused)), lab.commands)
             assert isinstance(resumed, RunReport)
             report = resumed
     done = report.state is RunState.DONE
-    left = faults(lab, is_new(state.before)) if done else ()
+    remaining = faults(lab, is_new(state.before)) if done else ()
     steps = tuple(_timed(report))
-    seconds, code = sum(one.seconds or 0 for one in steps), ExitCode.OK if done and not left else ExitCode.CRITICAL
-    said = RehearsalReport(report.cluster, filled.name, state.settings, steps, seconds, left, (), code)
-    return said, proofs_command.failovers(_journals(here), since=state.since)
+    seconds, code = (
+        sum(step.seconds or 0 for step in steps),
+        ExitCode.OK if done and not remaining else ExitCode.CRITICAL,
+    )
+    rehearsal = RehearsalReport(report.cluster, filled.name, state.settings, steps, seconds, remaining, (), code)
+    return rehearsal, proofs_command.failovers(_journals(local_context), since=state.since)
 
 
 def _journals(site: RunContext) -> tuple[KnownRun, ...]:
-    """Return the runs of which the lab's own folder has a copy."""
+    """Return the runs that have a journal in the lab's local state directory."""
     known = copies.look(site)
     return (*known.runs, *known.strangers)
 

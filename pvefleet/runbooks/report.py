@@ -13,16 +13,16 @@ from pvefleet.runbooks.filled import Filled
 
 @dataclass(frozen=True, slots=True)
 class RunbookRow:
-    """One runbook.
+    """One runbook in the list.
 
     Attributes:
-        name: what an operator types.
-        when: when to use it.
-        touches: what it can cost, and whom.
-        takes: how long it usually takes.
-        own: is it one of those beside hosts.toml?
-        fits: messages of the findings for which it is offered; empty where it is not.
-        command: what runs it for the first of these; empty where it is not offered.
+        name: the runbook's name on the command line.
+        when: when to use the runbook.
+        touches: the possible impact, and what is affected.
+        takes: the typical duration.
+        own: True for a user's runbook, which is stored next to hosts.toml.
+        fits: the messages of the findings that the runbook matches; empty if it matches none.
+        command: the command that runs the runbook for the first of these findings; empty if it matches none.
     """
 
     name: str
@@ -36,11 +36,11 @@ class RunbookRow:
 
 @dataclass(frozen=True, slots=True)
 class RunbookListReport(ClusterReport):
-    """The whole of ``runbook.list``; its findings are those of ``cluster.check``.
+    """The report of ``runbook.list``. Its findings are those of ``cluster.check``.
 
     Attributes:
-        runbooks: those that fit first, by how bad their findings are.
-        unreadable: why files of the operator's own are not among them.
+        runbooks: all runbooks. Matching runbooks come first, ordered by the severity of their findings.
+        unreadable: the error for each user's runbook that is invalid and therefore not listed.
     """
 
     runbooks: tuple[RunbookRow, ...]
@@ -48,29 +48,29 @@ class RunbookListReport(ClusterReport):
 
     @property
     def advice(self) -> str:
-        """What runs the first one that fits."""
+        """The command that runs the first matching runbook."""
         return self.runbooks[0].command if self.runbooks else ""
 
     @property
     def names(self) -> Iterator[str]:
-        """What ``-o name`` prints."""
-        return (one.name for one in self.runbooks)
+        """The names that ``-o name`` prints."""
+        return (runbook.name for runbook in self.runbooks)
 
 
 @dataclass(frozen=True, slots=True)
 class RunbookReport:
-    """One runbook, filled in: ``runbook.show``, and the plan of ``runbook.run``.
+    """A filled-in runbook: the report of ``runbook.show``, and the plan of ``runbook.run``.
 
     Attributes:
         cluster: the cluster's name.
         taken_at: when the nodes were read, UTC ISO 8601.
-        runbook: its steps.
-        findings: those of this minute for which it is offered.
-        notes: what was not seen, and so is not filled in.
-        refusal: why it would not be run; empty where nothing is known to speak against it.
-        next_command: what runs it.
-        brief: are the titles of its steps enough?
-        exit_code: 0; of a plan 3 where it would be refused.
+        runbook: the runbook and its steps.
+        findings: the current findings that the runbook matches.
+        notes: what could not be read and is therefore not filled in.
+        refusal: why a run would be refused; empty if no blocker is known.
+        next_command: the command that runs the runbook.
+        brief: True if only the titles of the steps are shown.
+        exit_code: 0, or 3 for a plan that would be refused.
         file: the path of a user's runbook; empty for a shipped runbook.
     """
 
@@ -88,13 +88,13 @@ class RunbookReport:
 
 @dataclass(frozen=True, slots=True)
 class NodeAddresses:
-    """How a node is reached.
+    """The addresses of a node.
 
     Attributes:
-        name: its own name.
-        login: ``user@host:port``; empty where hosts.toml was not read.
-        links: its addresses for corosync.
-        bmc: that of its management controller; empty for none.
+        name: the node's Proxmox VE name.
+        login: ``user@host:port``; empty if hosts.toml was not read.
+        links: the node's corosync addresses.
+        bmc: the address of the node's BMC; empty if it has none.
     """
 
     name: str
@@ -105,14 +105,14 @@ class NodeAddresses:
 
 @dataclass(frozen=True, slots=True)
 class PaperReport:
-    """The whole of ``runbook.print``.
+    """The report of ``runbook.print``.
 
     Attributes:
         cluster: the cluster's name.
         taken_at: when the nodes were read, UTC ISO 8601.
-        nodes: how each is reached.
-        copies: the runbook; once for each node where it is about one, and nothing says which.
-        notes: what was not seen, and so is not filled in.
+        nodes: the addresses of each node.
+        copies: the runbook. If it concerns one node and that node is not known, there is one copy for each node.
+        notes: what could not be read and is therefore not filled in.
         exit_code: 0.
     """
 
@@ -126,14 +126,14 @@ class PaperReport:
 
 @dataclass(frozen=True, slots=True)
 class LintReport:
-    """The whole of ``runbook.lint``.
+    """The report of ``runbook.lint``.
 
     Attributes:
-        cluster: the one of hosts.toml that they were filled in for.
-        files: how many were read.
-        mistakes: each with its file.
-        notes: what could not be looked at.
-        exit_code: 0, or 5 with a mistake.
+        cluster: the cluster in hosts.toml for which the runbooks were filled in.
+        files: the number of files checked.
+        mistakes: the errors, each with its file name.
+        notes: what could not be checked.
+        exit_code: 0, or 5 if there is an error.
     """
 
     cluster: str
@@ -148,10 +148,10 @@ class TimedStep:
     """A step of a rehearsal.
 
     Attributes:
-        title: what it does.
-        phase: the journal's last word on it.
-        why: what was seen.
-        seconds: from the end of the step before; None where the run did not come to it.
+        title: the step's title.
+        phase: the step's last phase in the run journal.
+        why: the reason recorded for that phase.
+        seconds: the time since the end of the previous step; None if the run did not reach this step.
     """
 
     title: str
@@ -162,17 +162,17 @@ class TimedStep:
 
 @dataclass(frozen=True, slots=True)
 class RehearsalReport:
-    """The whole of ``runbook.rehearse``.
+    """The report of ``runbook.rehearse``.
 
     Attributes:
-        cluster: the cluster that the lab was made like.
-        runbook: its name.
-        settings: its parameters, ``NAME=VALUE`` each.
-        steps: in order.
-        seconds: from the run's beginning to its end, without making the lab.
-        findings: what was wrong with the lab in the end, and not before it was broken.
-        unlike: in what the lab was not like the cluster.
-        exit_code: 0 it has ended with a lab that is well; 5 not.
+        cluster: the cluster on which the lab was modeled.
+        runbook: the runbook's name.
+        settings: the parameters, each as ``NAME=VALUE``.
+        steps: the steps in order.
+        seconds: the duration of the run, excluding the time to build the lab.
+        findings: the lab's faults at the end that did not exist before the fault was injected.
+        unlike: how the lab differed from the cluster.
+        exit_code: 0 if the run finished and left the lab healthy, otherwise 5.
     """
 
     cluster: str

@@ -1,4 +1,4 @@
-"""``runbook.run``, and what ``run.*`` do with such a run: begin it, go on with it anywhere, close it."""
+"""``runbook.run``, and the ``run.*`` operations on a runbook's run: start it, resume it from any host, or abort it."""
 
 from __future__ import annotations
 
@@ -36,17 +36,17 @@ _GATE_NOT_TESTED = "The conditions of step 1 were not tested: nothing from this 
 def run(
     fleet: Fleet, commands: OwnCommands, name: str, *, settings: Sequence[str], language: str, options: ChangeOptions
 ) -> RunReport | RunbookReport:
-    """Fill a runbook in, show it, ask, and follow it as far as it goes; with ``--plan`` return it as it is shown."""
-    look = replace(looked_at(fleet, name, settings, language), accept=options.accept)
-    report = begin(fleet, commands, look, options)
+    """Fill in a runbook, show it, ask for consent and run it until it ends or stops. ``--plan`` only returns it."""
+    context = replace(looked_at(fleet, name, settings, language), accept=options.accept)
+    report = begin(fleet, commands, context, options)
     if isinstance(report, RunbookReport):
         # If *name* is a path, the bare name may select another runbook.
-        return replace(report, next_command=report.next_command.replace(f" {look.runbook.name}", f" {name}", 1))
+        return replace(report, next_command=report.next_command.replace(f" {context.runbook.name}", f" {name}", 1))
     return report
 
 
 def begin(fleet: Fleet, commands: OwnCommands, look: Look, options: ChangeOptions) -> RunReport | RunbookReport:
-    """Do the same for one that has been looked at."""
+    """Do the work of :func:`run` for a runbook and a cluster that have already been read."""
     resolved = look.resolved()
     require_all(look.runbook, resolved)
     report = look.report(resolved)
@@ -54,7 +54,7 @@ def begin(fleet: Fleet, commands: OwnCommands, look: Look, options: ChangeOption
     for mistake in command_mistakes(filled, commands.read, names):
         raise UsageError(f"{look.runbook.file}: {mistake}", hint="no step was run")
     site, first, own = site_of(fleet), filled.steps[:1], look.runbook.own
-    gate = [one for step in first if not (step.when or step.follows) for one in step.before]
+    gate = [condition for step in first if not (step.when or step.follows) for condition in step.before]
     if own:
         # A test runs as root. The tests in a user's file run only after the operator has seen and accepted them.
         report = replace(report, notes=(*report.notes, *([_GATE_NOT_TESTED] if gate else [])))
@@ -67,8 +67,10 @@ def begin(fleet: Fleet, commands: OwnCommands, look: Look, options: ChangeOption
         raise _refused(report.refusal)
     if own or not options.as_json:
         present_plan(replace(report, brief=not own, next_command=""), view_of)
-    what = summary(filled)
-    consent(f"{what[:1].upper()}{what[1:]} ({fleet.cluster})?", yes=options.yes, environment=fleet.environment)
+    description = summary(filled)
+    consent(
+        f"{description[:1].upper()}{description[1:]} ({fleet.cluster})?", yes=options.yes, environment=fleet.environment
+    )
     if own and (unmet := first_unmet(site, gate)):
         raise _refused(unmet.why)
     header = Header(
@@ -76,15 +78,15 @@ def begin(fleet: Fleet, commands: OwnCommands, look: Look, options: ChangeOption
         id=new_run(fleet),
         procedure=RUNBOOK,
         cluster=fleet.cluster,
-        options=json.dumps({"name": filled.name, "set": {one.name: one.value for one in filled.settings}}),
+        options=json.dumps({"name": filled.name, "set": {setting.name: setting.value for setting in filled.settings}}),
         premise=json.dumps(encode(filled)),
         nodes=tuple(names),
         owner=site.owner,
         started=site.time.timestamp(),
         fingerprint=look.facts.fingerprint,
     )
-    silent = {node.name for node in look.facts.nodes if not node.responded}
-    return _follow(fleet, commands, Logbook(site, header, 1, [], silent), options, ())
+    unresponsive = {node.name for node in look.facts.nodes if not node.responded}
+    return _follow(fleet, commands, Logbook(site, header, 1, [], unresponsive), options, ())
 
 
 def _refused(reason: str) -> Refused:
@@ -95,7 +97,7 @@ def _refused(reason: str) -> Refused:
 def resume(
     fleet: Fleet, known: Known, run: KnownRun, options: ChangeOptions, commands: OwnCommands | None
 ) -> RunReport:
-    """Go on with a run, by its journal alone. A text that it waits for is consent, too."""
+    """Resume a run using only its journal. A ``--confirm`` text also counts as consent to resume."""
     if commands is None:
         hint = f"resume the run from a workstation, or with the agent on this node: pvefleet run.resume {run.header.id}"
         raise UsageError("cannot resume a runbook without access to the other nodes", hint=hint)
@@ -104,7 +106,7 @@ def resume(
 
 
 def close(fleet: Fleet, known: Known, run: KnownRun, options: ChangeOptions) -> RunReport:
-    """Give a run up. What its steps have done stays."""
+    """Abort a run. The changes made by its steps are not reverted."""
     _ask(fleet, run, "Abort", yes=options.yes)
     logbook = _taken_over(fleet, known, run)
     logbook.note("", RunState.CLEANED, f"by {logbook.site.owner}")
@@ -120,8 +122,8 @@ def _ask(fleet: Fleet, run: KnownRun, verb: str, *, yes: bool) -> None:
 
 
 def _taken_over(fleet: Fleet, known: Known, run: KnownRun) -> Logbook:
-    silent = {name for name, _ in known.unread}
-    return Logbook(site_of(fleet), run.header, last_epoch(run.entries) + 1, list(run.entries), silent)
+    unresponsive = {name for name, _ in known.unread}
+    return Logbook(site_of(fleet), run.header, last_epoch(run.entries) + 1, list(run.entries), unresponsive)
 
 
 def _follow(
@@ -129,20 +131,20 @@ def _follow(
 ) -> RunReport:
     header, past = logbook.header, tuple(logbook.entries)
     filled = filled_of(header)
-    around = AtWork(fleet, commands, logbook, filled, options, others)
+    surroundings = AtWork(fleet, commands, logbook, filled, options, others)
     try:
         with copies.at_work(logbook.site.folder, header.id):
-            logbook.note("", TAKEN, taken_by(RunState.DONE, around.who))
-            around.tell("begun", summary=summary(filled))
-            now = Follower(filled.steps, past, around, options.confirm).follow()
-            logbook.note("", now)
-            around.tell("ended", phase=now)
+            logbook.note("", TAKEN, taken_by(RunState.DONE, surroundings.who))
+            surroundings.tell("begun", summary=summary(filled))
+            run_state = Follower(filled.steps, past, surroundings, options.confirm).follow()
+            logbook.note("", run_state)
+            surroundings.tell("ended", phase=run_state)
     except KeyboardInterrupt as error:
         with suppress(PvefleetError, KeyboardInterrupt):
             logbook.note("", RunState.PAUSED, "interrupted")
         hint = f"resume the run: {PROGRAM} run.resume {header.id}"
         raise Interrupted(f"run {header.id} was interrupted", hint=hint) from error
     report = run_report(KnownRun(header, tuple(logbook.entries)))
-    alone = not logbook.held_by and now is not RunState.DONE
+    journal_is_local_only = not logbook.held_by and run_state is not RunState.DONE
     note = "No node has a copy of the run journal, so the run can be resumed only from this workstation."
-    return replace(report, notes=(note,) if alone else ())
+    return replace(report, notes=(note,) if journal_is_local_only else ())

@@ -1,4 +1,4 @@
-"""The run of a runbook as an operator is shown it. Its header has the steps as they were filled in."""
+"""Build the report of a runbook's run. The journal header contains the filled-in steps."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from pvefleet.runbooks.plain_text import plain
 
 
 def filled_of(header: Header) -> Filled:
-    """Return the runbook that a run follows."""
+    """Return the filled-in runbook that is stored in a run's journal header."""
     try:
         return decode(Filled, json.loads(header.premise))
     except ValueError as error:
@@ -29,34 +29,34 @@ def filled_of(header: Header) -> Filled:
 
 
 def summary(filled: Filled) -> str:
-    """Return what it does, as every run says it."""
-    about = "".join(f", {one.name} {one.value}" for one in filled.settings[:1])
-    return f"run runbook {filled.name}{about}"
+    """Return the one-line summary of the run, in the same form as a procedure's."""
+    subject = "".join(f", {setting.name} {setting.value}" for setting in filled.settings[:1])
+    return f"run runbook {filled.name}{subject}"
 
 
 def run_report(run: KnownRun) -> RunReport:
-    """Return what has become of each step, who ticked it off, and how the run goes on."""
-    header, filled, now = run.header, filled_of(run.header), state(run.entries)
-    last = {one.step: one for one in run.entries if one.step and one.phase != Phase.RESULT}
+    """Return the state of each step, who confirmed it, and the commands that continue the run."""
+    header, filled, run_state = run.header, filled_of(run.header), state(run.entries)
+    last = {entry.step: entry for entry in run.entries if entry.step and entry.phase != Phase.RESULT}
     steps = tuple(_step(step, last.get(step.id)) for step in filled.steps)
-    at = next(
+    current = next(
         ((step, shown) for step, shown in zip(filled.steps, steps, strict=True) if shown.phase not in PASSED), None
     )
-    ways: tuple[str, ...] = (filled.then,) if now is RunState.DONE and filled.then else ()
-    if now not in CLOSED:
+    next_steps: tuple[str, ...] = (filled.then,) if run_state is RunState.DONE and filled.then else ()
+    if run_state not in CLOSED:
         abort = f"To abort the run and keep its changes: {PROGRAM} run.clean --run {header.id}"
-        ways = (abort, *_ways(header.id, at))
+        next_steps = (abort, *_ways(header.id, current))
     return RunReport(
         id=header.id,
         cluster=header.cluster,
         procedure=header.procedure,
-        state=now,
+        state=run_state,
         owner=header.owner,
         started=header.started,
         steps=steps,
-        next=ways,
+        next=next_steps,
         summary=summary(filled),
-        next_command=ways[-1] if ways else "",
+        next_command=next_steps[-1] if next_steps else "",
     )
 
 
@@ -72,7 +72,7 @@ def awaited(step: RunStep) -> str:
 
 
 def _ways(run: str, at: tuple[FilledStep, RunStep] | None) -> Iterator[str]:
-    """Yield how it can go on from the step at which it stands, the likeliest last."""
+    """Yield the options for continuing from the current step, with the most likely option last."""
 
     def resume(text: str = "") -> str:
         return f"{PROGRAM} run.resume {run}" + (f" --confirm {shlex.quote(text)}" if text else "")

@@ -1,4 +1,4 @@
-"""A runbook while it is followed, on standard error. No live line: our commands have the terminal in between."""
+"""Print a runbook's progress to stderr. There is no live line, because pvefleet subcommands share the terminal."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _ANSWERS = dict.fromkeys(("y", "yes", "o", "oui"), True) | dict.fromkeys(("n", "
 
 @contextmanager
 def _console() -> Iterator[Console]:
-    """Give standard error. Telling never stops a run; rich would end the program where a pipe is closed."""
+    """Yield a console on stderr. Output errors must not stop a run, and rich would exit on a closed pipe."""
     with suppress(Exception, SystemExit):
         yield console_on(sys.stderr)
 
@@ -39,41 +39,41 @@ def tell(event: RunEvent, as_json: bool, *, introduced: bool = False) -> None:
         if as_json:
             print_event(event)
             return
-        event, place = cleaned(event), f"[step {event.number}/{event.count}] "
+        event, prefix = cleaned(event), f"[step {event.number}/{event.count}] "
         if event.event == "begun":
             console.print(Text(f"run {event.run} started"))
         elif event.event == "waiting":
-            print_led(place, "", Text(f"waiting up to {duration(event.left or 0)}: {event.why}", "unseen"), console)
+            print_led(prefix, "", Text(f"waiting up to {duration(event.left or 0)}: {event.why}", "unseen"), console)
         elif event.event == "step" and event.phase != Phase.INTENT:
             # The summary, which follows at once, gives the reason for a failure.
-            why = "" if event.phase in FAILED or not event.why else f" ({event.why})"
-            result = Text.assemble(phase_words(event.phase), "" if introduced else f": {event.title}", why)
-            print_led(place, "", result, console)
+            reason = "" if event.phase in FAILED or not event.why else f" ({event.why})"
+            result = Text.assemble(phase_words(event.phase), "" if introduced else f": {event.title}", reason)
+            print_led(prefix, "", result, console)
 
 
 def show(step: FilledStep, filled: Filled) -> None:
-    """Print the step whose turn it is."""
+    """Print the step that is about to run."""
     with _console() as console:
         console.print()
-        lead = f"[step {step.id}/{len(filled.steps)}] "
-        print_step(cleaned(step), lead, console, translator(filled.language), whole=False)
+        prefix = f"[step {step.id}/{len(filled.steps)}] "
+        print_step(cleaned(step), prefix, console, translator(filled.language), whole=False)
 
 
 def typed(line: str) -> None:
-    """Print a command that is given now."""
+    """Print a command that is about to run."""
     with _console() as console:
         console.print(Text(f"> {one_line(line)}", "hint"), soft_wrap=True)
 
 
 def printed(lines: Sequence[str]) -> None:
-    """Print what a node has said."""
+    """Print the output of a native command."""
     with _console() as console:
         for line in lines:
             console.print(Text(one_line(line.expandtabs())), soft_wrap=True)
 
 
 def decide(question: str, language: str) -> bool | None:
-    """Ask until the answer is yes, no, or none."""
+    """Prompt until the answer is yes, no or empty. Return None for an empty answer."""
     choices = translator(language)(_("[yes/no, or Enter to pause the run]"))
     while (answer := ask_text(f"{plain(question)} {choices} ").lower()) and answer not in _ANSWERS:
         continue
@@ -81,7 +81,7 @@ def decide(question: str, language: str) -> bool | None:
 
 
 def tick(language: str) -> bool:
-    """Ask until a person says that a step is done, or says nothing."""
+    """Prompt until the operator confirms that a manual step is done (True) or enters nothing (False)."""
     question = translator(language)(_("Type 'done' when finished, or press Enter to pause the run:"))
     while (answer := ask_text(f"{question} ").lower()) not in ("done", "fait", ""):
         continue
@@ -90,5 +90,5 @@ def tick(language: str) -> bool:
 
 def agreed(step: FilledStep, language: str) -> bool:
     """Ask whether the native commands that were shown may be run."""
-    nodes = ", ".join(dict.fromkeys(one.node for one in step.native))
+    nodes = ", ".join(dict.fromkeys(command.node for command in step.native))
     return ask_yes(translator(language)(_("Run these commands on {nodes}?")).format(nodes=nodes))

@@ -1,4 +1,4 @@
-"""A runbook as it is written: templates, not yet filled in for a cluster."""
+"""A parsed runbook, whose templates are not yet filled in for a cluster."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM
 
 WITHIN = 120.0
-"""Seconds that a step's native commands, and what must hold after it, have each unless it says otherwise."""
+"""The default timeout in seconds for each native command of a step, and for the step's ``after`` conditions."""
 
 
 class RunbookError(UsageError):
-    """A runbook is not written as docs/runbooks.md says; the message has its file and line."""
+    """A runbook violates the syntax in docs/runbooks.md. The message names the file and the line."""
 
     def __init__(self, file: str, line: int, what: str, *, hint: str = "") -> None:
         hint = hint or f"for a summary of the runbook syntax: {PROGRAM} --help runbook.lint"
@@ -23,7 +23,7 @@ class RunbookError(UsageError):
 
 @dataclass(frozen=True, slots=True)
 class Piece:
-    """A template or an expression, and the line of the file where it begins."""
+    """A template or an expression, and the line of the file on which it starts."""
 
     text: str = ""
     line: int = 1
@@ -33,7 +33,7 @@ class Piece:
 
 
 class ParameterKind(StrEnum):
-    """What a parameter's value is."""
+    """The type of a parameter's value."""
 
     NODE = "node"
     GUEST = "guest"
@@ -45,12 +45,12 @@ class ParameterKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Parameter:
-    """What ``--set`` may say.
+    """A parameter that ``--set`` can set.
 
     Attributes:
-        codes: findings whose subject is its value, where nobody sets it.
-        default: its value without these.
-        rehearse: its value in a rehearsal.
+        codes: the codes of the findings whose subject is used as the value if the parameter is not set.
+        default: the value if there is no such finding.
+        rehearse: the value in a rehearsal.
     """
 
     name: str
@@ -63,7 +63,7 @@ class Parameter:
 
 @dataclass(frozen=True, slots=True)
 class WrittenStep:
-    """One step; docs/runbooks.md explains its parts. *when* is what the file calls ``if``."""
+    """A step as written in the file; docs/runbooks.md explains its parts. *when* is the file's ``if`` item."""
 
     title: Piece
     prose: tuple[Piece, ...] = ()
@@ -81,18 +81,20 @@ class WrittenStep:
 
 @dataclass(frozen=True, slots=True)
 class Runbook:
-    """One file.
+    """A parsed runbook file.
 
     Attributes:
-        file: where it was read, for messages.
-        when: when to use it.
-        touches: what it can cost, and whom.
-        takes: how long it usually takes.
-        fits, unless: codes of findings, or their beginnings: it is offered with one of these, and none of those.
-        causes: those of findings that may follow, on the same node, from what it mends: it comes before their runbooks.
-        clusters: an expression that says which clusters it is for; what the file calls ``for``.
-        then: the command that usually follows it.
-        lab: what breaks a lab for it.
+        file: the file's path, for messages.
+        when: when to use the runbook.
+        touches: the possible impact, and what is affected.
+        takes: the typical duration.
+        fits: finding codes or code prefixes. The runbook is offered if a finding matches one of them.
+        unless: finding codes or code prefixes. The runbook is not offered if a finding matches one of them.
+        causes: the codes of findings that the fault fixed by this runbook may cause on the same node. This runbook is
+            listed before the runbooks for those findings.
+        clusters: an expression that selects the clusters to which the runbook applies; the file's ``for`` key.
+        then: the command that usually follows the runbook.
+        lab: the lines that inject the runbook's fault into a lab.
         own: True for a user's file, False for a shipped runbook.
     """
 
@@ -115,5 +117,5 @@ class Runbook:
     own: bool = False
 
     def hurried(self, seconds: float) -> Runbook:
-        """Return it with no step that waits longer."""
-        return replace(self, steps=tuple(replace(one, within=min(one.within, seconds)) for one in self.steps))
+        """Return a copy in which no step has a timeout longer than *seconds*."""
+        return replace(self, steps=tuple(replace(step, within=min(step.within, seconds)) for step in self.steps))

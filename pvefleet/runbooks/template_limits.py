@@ -182,11 +182,11 @@ class LimitedEnvironment(ImmutableSandboxedEnvironment):
         self.filters |= {"_charge": charge, "_charged": charged, "_scanned": _scanned}
         del self.globals["lipsum"]
 
-    def compile(self, source: Any, *args: Any, **kwargs: Any) -> Any:  # noqa: D102
+    def compile(self, source: Any, *args: Any, **kwargs: Any) -> Any:
         tree = _Charging().visit(self.parse(source) if isinstance(source, str) else source)
         return super().compile(tree.set_environment(self), *args, **kwargs)
 
-    def call_binop(self, context: Context, operator: str, left: Any, right: Any) -> Any:  # noqa: D102
+    def call_binop(self, context: Context, operator: str, left: Any, right: Any) -> Any:
         if isinstance(left, int) and isinstance(right, int):
             if (left.bit_length() - 1) * (right if operator == "**" else 1) > _MAX_BITS:
                 raise TemplateError(f"a number exceeds the limit of {_MAX_BITS} bits")
@@ -196,7 +196,7 @@ class LimitedEnvironment(ImmutableSandboxedEnvironment):
             charge(_estimate(operator, left, [right]))
         return charged(super().call_binop(context, operator, left, right))
 
-    def call(self, context: Context, function: Any, /, *args: Any, **kwargs: Any) -> Any:  # noqa: D102
+    def call(self, context: Context, function: Any, /, *args: Any, **kwargs: Any) -> Any:
         name = getattr(function, "__name__", "") if not isinstance(function, Undefined) else ""
         # The sandbox replaces str.format by a function that wraps the method.
         subject = getattr(getattr(function, "__wrapped__", function), "__self__", None) if name else None

@@ -1,4 +1,4 @@
-"""Jinja for runbooks, in its sandbox. What the cluster says is put into commands quoted, and into prose as text."""
+"""Render runbook templates in Jinja's sandbox. Cluster values are quoted in commands and escaped in prose."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ _MARKUP = re.compile(r"[\\`*<>\[\]&|]|(?<!\w)_|_(?!\w)")
 
 
 def _words(value: Any, name: Callable[[Any], str] = str) -> list[str]:
-    """Return a value as words, none of which can begin another line."""
+    """Return a value as a list of strings. Unprintable characters become spaces, so no string can start a new line."""
     several = isinstance(value, Iterable) and not isinstance(value, str)
-    texts = (shell_quoting.unmarked(name(one)) for one in (value if several else [value]))
+    texts = (shell_quoting.unmarked(name(item)) for item in (value if several else [value]))
     return [text if text.isprintable() else _printable(text) for text in texts]
 
 
@@ -35,7 +35,7 @@ def _own_name(value: Any) -> str:
 
 
 def as_text(value: str) -> str:
-    """Return Markdown that reads as *value*."""
+    """Escape *value* so that Markdown renders it literally."""
     return _MARKUP.sub(r"\\\g<0>", value)
 
 
@@ -95,7 +95,7 @@ def lines_with_quoted_values(piece: Piece) -> list[int]:
 
 @dataclass(frozen=True, slots=True)
 class Templates:
-    """Fills the pieces of one file in; whatever goes wrong is a RunbookError with the line."""
+    """Renders the templates of one runbook file. Every failure is raised as a RunbookError with the line number."""
 
     file: str
     values: Mapping[str, Any]
@@ -107,11 +107,11 @@ class Templates:
             self.budget.allow_for(nodes=len(self.values["nodes"]), guests=len(self.values["guests"]))
 
     def plus(self, values: Mapping[str, Any]) -> Templates:
-        """Return the same with more values."""
+        """Return a copy with additional *values*, which shares the budget."""
         return Templates(self.file, {**self.values, **values}, self.budget)
 
     def text(self, piece: Piece, form: str = "prose") -> str:
-        """Return a template filled in; *form* is ``prose``, ``plain``, ``ours`` or ``native``."""
+        """Render a template. *form* is ``prose``, ``plain``, ``ours`` (pvefleet commands) or ``native``."""
         with self.at(piece):
             charge(len(piece.text))
             if "{" not in piece.text:
@@ -120,19 +120,19 @@ class Templates:
             return "\n".join(map(shell_quoting.place_values, text.split("\n"))) if form in _COMMAND_FORMS else text
 
     def lines(self, piece: Piece, form: str) -> list[str]:
-        """Return its lines, without those that are empty or a comment."""
+        """Render a template and return its lines, without empty lines and comments."""
         lines = (line.strip() for line in self.text(piece, form).split("\n"))
         return [line for line in lines if line and not line.startswith("#")]
 
     def value(self, piece: Piece) -> Any:
-        """Return what an expression comes to. A name that there is not fails as soon as it is used."""
+        """Evaluate an expression. An undefined name raises an error as soon as its value is used."""
         with self.at(piece):
             charge(len(piece.text))
             return _expression(piece.text)(self.values)
 
     @contextmanager
     def at(self, piece: Piece) -> Iterator[None]:
-        """Tell what fails inside as a mistake at that place of the file."""
+        """Report any failure inside the block as a RunbookError at the line of *piece*."""
         try:
             with charged_to(self.budget):
                 yield

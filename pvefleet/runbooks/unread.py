@@ -22,7 +22,7 @@ from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.runbooks.runbook import ParameterKind, Runbook
 
 _Failure = tuple[str, str]
-"""A node, and what could not be read there."""
+"""A node's name, and a message that says what could not be read on that node."""
 _Failures = Callable[[ClusterFacts], Iterable[_Failure]]
 
 _JINJA = re.compile(r"\{\{.*?\}\}|\{%.*?%\}", re.DOTALL)
@@ -33,12 +33,12 @@ _NO_ANSWER = (ProblemKind.TIMED_OUT, ProblemKind.NOT_READ)
 def unread_findings(runbook: Runbook, given: Collection[str], facts: ClusterFacts) -> tuple[Finding, ...]:
     """Return a finding for each failed source that the runbook depends on. *given* are the parameters that are set."""
     used = _used_names(runbook, given)
-    found: dict[_Failure, Finding] = {}
+    findings: dict[_Failure, Finding] = {}
     for kind, failures, names in _DEPENDENCIES:
         if facts.responding_nodes and not used.isdisjoint(names.split()):
             for node, text in failures(facts):
-                found.setdefault((node, text), kind.finding(node, text))
-    return tuple(found.values())
+                findings.setdefault((node, text), kind.finding(node, text))
+    return tuple(findings.values())
 
 
 def timeout_findings(facts: ClusterFacts) -> tuple[Finding, ...]:
@@ -164,7 +164,7 @@ def _guest_states(facts: ClusterFacts) -> Iterator[_Failure]:
 
 def _ceph_in_use(facts: ClusterFacts) -> Iterable[_Failure]:
     daemons = (node.ceph.daemons.value for node in facts.responding_nodes if node.ceph)
-    return () if any(found and found.osds for found in daemons) else _ceph_daemons(facts)
+    return () if any(node_daemons and node_daemons.osds for node_daemons in daemons) else _ceph_daemons(facts)
 
 
 def _backups(facts: ClusterFacts) -> Iterator[_Failure]:

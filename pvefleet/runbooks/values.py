@@ -1,4 +1,4 @@
-"""The cluster as the templates of a runbook see it. docs/runbooks.md lists what they may name: that is promised."""
+"""The cluster as runbook templates see it. The names that docs/runbooks.md lists are a stable interface."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ from pvefleet.runbooks.ha_fates import ha_fates
 from pvefleet.runbooks.unread import placement_failures
 
 _NETWORK = ("nfs", "cifs", "cephfs", "glusterfs", "pbs")
-"""Types of storage that are a share on a server, and that hang while the server is unreachable."""
+"""Storage types that are network shares, which hang while their server is unreachable."""
 
 
 @dataclass(eq=False, repr=False)
 class NodeValue:
-    """A node. As a text it is its name in hosts.toml; in a native command *pve*, its own."""
+    """A node. It renders as its name in hosts.toml, or as *pve*, its Proxmox VE name, in a native command."""
 
     name: str
     pve: str
@@ -46,10 +46,10 @@ class NodeValue:
     answers: bool = False
     osds: tuple[int, ...] = ()
     others: list[NodeValue] = field(default_factory=list)
-    """Those with quorum first, then those that answer."""
+    """The other nodes: quorate nodes first, then responding nodes."""
     guests: list[GuestValue] = field(default_factory=list)
     jobs: list[JobValue] = field(default_factory=list)
-    """Those that copy to it."""
+    """The replication jobs whose target is this node."""
     displaced: list[GuestValue] = field(default_factory=list)
     """The guests that HA or a failover has already moved away from this offline node, using their replicas."""
 
@@ -58,13 +58,13 @@ class NodeValue:
 
     @property
     def peer(self) -> NodeValue:
-        """The other node on which commands are best given; itself where it is the only one."""
+        """The best other node to run commands on, or this node if it is the only one."""
         return self.others[0] if self.others else self
 
     @property
     def missing(self) -> list[NodeValue]:
-        """The others that do not answer; while all do, all: a page is printed for the day on which it is alone."""
-        return [one for one in self.others if not one.answers] or self.others
+        """The other nodes that do not respond. If all respond, all of them: a printout assumes this node is alone."""
+        return [node for node in self.others if not node.answers] or self.others
 
     @property
     def unreplicated(self) -> list[GuestValue]:
@@ -73,24 +73,24 @@ class NodeValue:
 
     @property
     def address(self) -> str:
-        """Where the other nodes reach it."""
+        """The address at which the other nodes reach this node."""
         return next(iter(self.links.values()), self.pve)
 
     @property
     def ssh(self) -> tuple[str, ...]:
-        """The words by which another node logs in there, as Proxmox VE itself does."""
+        """The ssh command with which another node logs in to this node, as Proxmox VE itself does."""
         known = f"UserKnownHostsFile=/etc/pve/nodes/{self.pve}/ssh_known_hosts"
         return ("ssh", "-o", "BatchMode=yes", "-o", f"HostKeyAlias={self.pve}", "-o", known, f"root@{self.address}")
 
     @property
     def link_options(self) -> tuple[str, ...]:
-        """Its addresses, as ``pvecm add`` takes them."""
+        """The node's corosync addresses as options for ``pvecm add``."""
         return tuple(word for link, address in self.links.items() for word in (f"--link{link}", address))
 
 
 @dataclass(eq=False, repr=False)
 class GuestValue:
-    """A guest. As a text it is its number."""
+    """A guest. It renders as its VMID."""
 
     id: str
     node: NodeValue
@@ -100,7 +100,7 @@ class GuestValue:
     onboot: bool = False
     ha: bool = False
     stopped: bool = False
-    """Known not to have been running, by its node or by the black box. False if that is unknown."""
+    """True if the guest's node or the black box shows that the guest was not running. False if that is unknown."""
     failback: bool = False
     ha_group: str = ""
     lock: str = ""
@@ -118,39 +118,39 @@ class GuestValue:
 
     @property
     def cli(self) -> str:
-        """The native command for it."""
+        """The Proxmox VE program that manages the guest."""
         return "pct" if self.container else "qm"
 
     @property
     def sid(self) -> str:
-        """What HA calls it."""
+        """The guest's HA resource ID."""
         return f"{'ct' if self.container else 'vm'}:{self.id}"
 
     @property
     def file(self) -> str:
-        """Its configuration, below a node's directory in /etc/pve/nodes."""
+        """The path of the guest's configuration, relative to a node's directory in /etc/pve/nodes."""
         return f"{'lxc' if self.container else 'qemu-server'}/{self.id}.conf"
 
     @property
     def migration(self) -> tuple[str, ...]:
-        """The options by which it migrates while it runs."""
+        """The options that migrate the guest while it is running."""
         return ("--restart",) if self.container else ("--online", "--with-local-disks")
 
     @property
     def target(self) -> NodeValue | None:
-        """Where ``guest.failover`` would have it; None where that would leave it."""
-        return next((one for one in self.node.others if one.name == self._failover()), None)
+        """The node to which ``guest.failover`` would move the guest; None if it would not move the guest."""
+        return next((node for node in self.node.others if node.name == self._failover()), None)
 
     @property
     def refuge(self) -> NodeValue:
-        """Where it is best migrated to: where HA's rules would have it, else a node with its copy, else any."""
-        allowed = [one for one in self.node.others if self.ha and one.name == self._by_ha()]
+        """The best migration target: the node that HA rules select, else a node with a replica, else any node."""
+        allowed = [node for node in self.node.others if self.ha and node.name == self._by_ha()]
         return (*allowed, *(job.target for job in self.jobs), self.node.peer)[0]
 
 
 @dataclass(eq=False, repr=False)
 class JobValue:
-    """A replication job. As a text it is its id."""
+    """A replication job. It renders as its ID."""
 
     id: str
     guest: GuestValue
@@ -163,33 +163,37 @@ class JobValue:
 
 
 def pool_failures(node: NodeFacts) -> tuple[Seen[Any], ...]:
-    """Return what was not read of a node's pools. One without ZFS is known to have no copy."""
-    asked = (node.zfs.datasets, node.zfs.snapshots) if node.zfs else ()
-    return tuple(one for one in asked if one.problem and one.problem.kind is not ProblemKind.ABSENT)
+    """Return the ZFS sources of *node* that failed. A node without ZFS has no failures: it has no replicas."""
+    sources = (node.zfs.datasets, node.zfs.snapshots) if node.zfs else ()
+    return tuple(source for source in sources if source.problem and source.problem.kind is not ProblemKind.ABSENT)
 
 
 def pools_unread(facts: ClusterFacts) -> tuple[str, ...]:
-    """Return the nodes of which nobody knows what copies they have."""
-    return tuple(one.name for one in facts.nodes if not one.zfs or pool_failures(one))
+    """Return the names of the nodes whose replicas are unknown."""
+    return tuple(node.name for node in facts.nodes if not node.zfs or pool_failures(node))
 
 
 def files_unread(facts: ClusterFacts) -> tuple[str, ...]:
-    """Return the files of /etc/pve that no node gave, and without which values are empty that should not be."""
-    seen, ha = view(facts), ha_view(facts, membership(facts))
-    shared = {"storage.cfg": seen.storages, "replication.cfg": seen.file, "ha/resources.cfg": ha.resources}
-    guests = (one for one in guest_inventory(facts).guests if one.outside is None)
-    files = shared | {f"{one.vmid}.conf": one.conf for one in guests}
+    """Return the files in /etc/pve that no node provided, and without which template values are wrongly empty."""
+    replication, ha = view(facts), ha_view(facts, membership(facts))
+    shared = {
+        "storage.cfg": replication.storages,
+        "replication.cfg": replication.file,
+        "ha/resources.cfg": ha.resources,
+    }
+    guests = (guest for guest in guest_inventory(facts).guests if guest.outside is None)
+    files = shared | {f"{guest.vmid}.conf": guest.conf for guest in guests}
     return tuple(name for name, read in files.items() if read is None)
 
 
 def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[str, object]:
-    """Return what templates may name, by the facts as far as anybody has seen them, else by hosts.toml."""
+    """Return the template values. They come from the facts where available, and otherwise from hosts.toml."""
     members, record = membership(facts), conf_of_record(facts)
     nodes = {entry.name: _node(facts, entry) for entry in entries}
-    sides = [name for side in members.partitions for name in side.viewers]
-    ranked = sorted(nodes.values(), key=lambda one: ([*sides, one.name].index(one.name), not one.answers))
+    by_partition = [name for partition in members.partitions for name in partition.viewers]
+    ranked = sorted(nodes.values(), key=lambda node: ([*by_partition, node.name].index(node.name), not node.answers))
     for node in nodes.values():
-        node.others = [one for one in ranked if one is not node]
+        node.others = [other for other in ranked if other is not node]
     guests = _guests(facts, nodes)
     replication = view(facts)
     jobs = [
@@ -203,7 +207,7 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
     for offline in (node for node in facts.nodes if not node.responded and node.name in nodes):
         vmids = (guest.job.guest for guest in displaced_guests(facts, offline.name) if not guest.new_job)
         nodes[offline.name].displaced = [guests[vmid] for vmid in dict.fromkeys(vmids) if vmid in guests]
-    releases = [found[:2] for node in facts.responding_nodes if (found := release(node))]
+    releases = [version[:2] for node in facts.responding_nodes if (version := release(node))]
     return {
         "cluster": cluster_name(facts),
         "nodes": list(nodes.values()),
@@ -230,7 +234,7 @@ def _node(facts: ClusterFacts, entry: NodeEntry) -> NodeValue:
         links=dict(peer.addresses if peer else entry.links),
         bmc=str(entry.bmc.endpoint) if entry.bmc else "",
         votes=peer.votes if peer else 1,
-        answers=any(one.name == entry.name for one in facts.responding_nodes),
+        answers=any(node.name == entry.name for node in facts.responding_nodes),
         osds=daemons.osds if daemons else (),
     )
 
@@ -238,13 +242,13 @@ def _node(facts: ClusterFacts, entry: NodeEntry) -> NodeValue:
 def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, GuestValue]:
     @cache
     def going(node: str) -> Mapping[int, Relocated]:
-        return {one.vmid: one for one in decide(facts, Wish(node), supposed=True).going}
+        return {guest.vmid: guest for guest in decide(facts, Wish(node), supposed=True).going}
 
     def failover(guest: Guest) -> str:
         if moved := going(guest.node).get(guest.vmid):
             return moved.target
-        # A node that was not fully read may still take the guest: assume a replica wherever a job leads.
-        value = found[guest.vmid]
+        # A node that was not fully read may still take the guest: assume a replica on the target of every job.
+        value = values[guest.vmid]
         likely = [job.target for job in value.jobs if job.enabled] if value.datasets else value.node.others
         usable = (node.name for node in likely if node.name in uncertain and (value.datasets or node.name in failed))
         return "" if value.ha or guest.vmid not in movable else next(usable, "")
@@ -253,18 +257,18 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
     failed = {node for node, _ in placement_failures(facts)}
     uncertain = failed | {name for name in pools_unread(facts) if name in nodes and nodes[name].answers}
 
-    fates = cache(partial(ha_fates, facts, drained=True))
+    predictions = cache(partial(ha_fates, facts, drained=True))
 
     def by_ha(guest: Guest) -> str:
-        fate = fates(guest.node).get(guest.vmid)
-        return (fate.target or "") if fate else ""
+        prediction = predictions(guest.node).get(guest.vmid)
+        return (prediction.target or "") if prediction else ""
 
     ha = ha_view(facts, membership(facts))
     resources = ha.resources or {}
     remembered = {node.name: last_seen_guests(facts, node.name) for node in facts.nodes if not node.responded}
     storages, backups = view(facts).storages or {}, newest_backups(facts)
-    found: dict[int, GuestValue] = {}
-    for guest in (one for one in guest_inventory(facts).guests if one.node in nodes and one.outside is None):
+    values: dict[int, GuestValue] = {}
+    for guest in (guest for guest in guest_inventory(facts).guests if guest.node in nodes and guest.outside is None):
         resource, conf = resources.get(sid(guest)), guest.conf
         last = remembered.get(guest.node, {}).get(guest.vmid)
         group = failback_group(ha, resource) if resource else None
@@ -283,16 +287,16 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
             _by_ha=partial(by_ha, guest),
         )
         if conf is not None:
-            wants = needs(guest.vmid, guest.type, conf, storages)
-            value.onboot, value.datasets = wants.onboot, tuple(disk.dataset for disk in wants.disks)
-            value.stopped |= wants.template
-            if not wants.bound:
+            guest_needs = needs(guest.vmid, guest.type, conf, storages)
+            value.onboot, value.datasets = guest_needs.onboot, tuple(disk.dataset for disk in guest_needs.disks)
+            value.stopped |= guest_needs.template
+            if not guest_needs.bound:
                 movable.add(guest.vmid)
-            value.half_snapshots = tuple(one.name for one in conf.snapshots if one.snapstate)
+            value.half_snapshots = tuple(snapshot.name for snapshot in conf.snapshots if snapshot.snapstate)
             named = (text.partition(":")[0] for _, text in conf.options if "media=cdrom" not in text)
             value.storage = next((name for name in named if name in storages), "")
         if guest.vmid in backups:
             value.backup_node, value.backup = backups[guest.vmid][0], backups[guest.vmid][1].volid
         value.node.guests.append(value)
-        found[guest.vmid] = value
-    return found
+        values[guest.vmid] = value
+    return values

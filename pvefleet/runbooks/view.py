@@ -1,4 +1,4 @@
-"""Runbooks on a terminal: their list, one of them, their mistakes, a rehearsal."""
+"""Terminal output of ``runbook.list``, ``runbook.show``, ``runbook.lint`` and ``runbook.rehearse``."""
 
 from __future__ import annotations
 
@@ -24,32 +24,32 @@ _IN = "    "
 
 
 def print_list(report: RunbookListReport, console: Console) -> None:
-    """Print those that fit with their findings, then a line for each of the others."""
-    fitting = [one for one in report.runbooks if one.fits]
-    for one in fitting:
-        print_led(f"{one.name}: ", "title", Text(one.when), console)
-        more = f", and {len(one.fits) - 1} more" if one.fits[1:] else ""
-        print_led("  matches: ", "warn", Text(f"{one.fits[0]}{more}"), console)
-        print_led("  ", "", Text(one.command, "hint"), console)
-    others = [one for one in report.runbooks if not one.fits]
+    """Print the matching runbooks with their findings, then the other runbooks."""
+    fitting = [runbook for runbook in report.runbooks if runbook.fits]
+    for runbook in fitting:
+        print_led(f"{runbook.name}: ", "title", Text(runbook.when), console)
+        more = f", and {len(runbook.fits) - 1} more" if runbook.fits[1:] else ""
+        print_led("  matches: ", "warn", Text(f"{runbook.fits[0]}{more}"), console)
+        print_led("  ", "", Text(runbook.command, "hint"), console)
+    others = [runbook for runbook in report.runbooks if not runbook.fits]
     if fitting:
-        # What fits stays on the screen.
+        # List only the names, so that the matching runbooks stay on the screen.
         console.print()
-        print_led("other runbooks: ", "title", Text(", ".join(one.name for one in others), "unseen"), console)
+        print_led("other runbooks: ", "title", Text(", ".join(runbook.name for runbook in others), "unseen"), console)
     else:
-        rows: list[list[Cell]] = [[one.name, one.takes, one.when] for one in others]
+        rows: list[list[Cell]] = [[runbook.name, runbook.takes, runbook.when] for runbook in others]
         print_rows([Column("RUNBOOK"), Column("DURATION", gives=1, drops=True), Column("WHEN")], rows, console)
     for line in report.unreadable:
         print_led("invalid runbook: ", "bad", Text(line), console)
 
 
 def marked(text: str, style: str = "") -> Text:
-    """Return a line of Markdown, its code in colour."""
+    """Return a line of Markdown as rich text, with inline code highlighted."""
     return Text.assemble(*((part, "hint" if is_code else style) for part, is_code in spans(text)))
 
 
 def command_line(words: Sequence[str]) -> str:
-    """Return a command of ours as it is typed."""
+    """Return a pvefleet command line as the operator would type it."""
     return f"{PROGRAM} {shlex.join(words)}"
 
 
@@ -64,9 +64,10 @@ def _print_prose(prose: Sequence[str], lead: str, console: Console) -> None:
 
 
 def print_step(step: FilledStep, lead: str, console: Console, say: Say, *, whole: bool, tests: bool = False) -> None:
-    """Print a step; unless *whole*, without the commands that are shown when they are given, or stand for ours.
+    """Print a step. With *tests*, also print the command that tests each condition.
 
-    With *tests*, also print the command that tests each condition.
+    Unless *whole* is set, omit what a run has already decided or shows later: the ``if`` conditions, the question, the
+    pvefleet commands, and the native commands that these replace.
     """
 
     def line(label: str, text: Text, style: str = "unseen") -> None:
@@ -74,7 +75,7 @@ def print_step(step: FilledStep, lead: str, console: Console, say: Say, *, whole
 
     def conditions(label: str, some: Sequence[Condition]) -> None:
         if some:
-            line(label, Text("; ").join(marked(one.words) for one in some))
+            line(label, Text("; ").join(marked(condition.words) for condition in some))
         for condition in some if tests else ():
             console.print(Text(f"{_IN}  {condition.test}", "hint"), soft_wrap=True)
 
@@ -88,7 +89,7 @@ def print_step(step: FilledStep, lead: str, console: Console, say: Say, *, whole
         line(_("Decide:"), marked(step.ask), "warn")
     if step.human:
         line(_("Manual action:"), marked(step.human), "warn")
-    # Commands are for pasting: they stay on one line.
+    # Commands are not wrapped, so that they can be pasted.
     for words in step.ours if whole else ():
         console.print(Text(f"{_IN}$ {command_line(words)}", "hint"), soft_wrap=True)
     for command in step.native if whole or not step.ours else ():
@@ -97,7 +98,7 @@ def print_step(step: FilledStep, lead: str, console: Console, say: Say, *, whole
 
 
 def print_runbook(report: RunbookReport, console: Console) -> None:
-    """Print what it is for and may cost, its steps, and last what runs it."""
+    """Print a runbook's purpose, impact and steps, and finally the command that runs it."""
     runbook = report.runbook
     say = translator(runbook.language)
     console.print(Text.assemble(marked(runbook.title, "title"), f" ({report.cluster})"))
@@ -106,14 +107,14 @@ def print_runbook(report: RunbookReport, console: Console) -> None:
     _print_prose(runbook.intro, "", console)
     for label, text in ((_("When:"), runbook.when), (_("Impact:"), runbook.touches), (_("Duration:"), runbook.takes)):
         print_led(f"{say(label)} ", "title", Text(text), console)
-    for one in runbook.settings:
-        print_led(f"{one.name} = {one.value or one.name.upper()}: ", "title", Text(one.about), console)
+    for setting in runbook.settings:
+        print_led(f"{setting.name} = {setting.value or setting.name.upper()}: ", "title", Text(setting.about), console)
     for step in runbook.steps:
         if report.brief:
-            perhaps = say(_(" (if needed)")) if step.when or step.follows or step.ask else ""
-            by_hand = say(_(" (manual)")) if step.human else ""
+            optional = say(_(" (if needed)")) if step.when or step.follows or step.ask else ""
+            manual = say(_(" (manual)")) if step.human else ""
             print_led(
-                f"{step.id:>4}. ", "title", Text.assemble(plain(step.title), (by_hand + perhaps, "unseen")), console
+                f"{step.id:>4}. ", "title", Text.assemble(plain(step.title), (manual + optional, "unseen")), console
             )
         else:
             console.print()
@@ -130,32 +131,35 @@ def print_runbook(report: RunbookReport, console: Console) -> None:
 
 
 def print_lint(report: LintReport, console: Console) -> None:
-    """Print each mistake on a line that an editor can go by."""
+    """Print each error on one line, in a form that an editor can use to find the location."""
     for mistake in report.mistakes:
         console.print(Text(mistake), soft_wrap=True)
     for note in report.notes:
         print_led("note: ", "warn", Text(note), console)
-    found = count(len(report.mistakes), "error") if report.mistakes else "no errors"
+    errors = count(len(report.mistakes), "error") if report.mistakes else "no errors"
     console.print(
         Text(
-            f"checked {count(report.files, 'file')} for {report.cluster}: {found}", "bad" if report.mistakes else "good"
+            f"checked {count(report.files, 'file')} for {report.cluster}: {errors}",
+            "bad" if report.mistakes else "good",
         )
     )
 
 
 def print_rehearsal(report: RehearsalReport, console: Console) -> None:
-    """Print each step with its time, in what the lab was another, and last how it has ended."""
+    """Print each step with its duration, the lab's differences from the cluster, and finally the result."""
     rows: list[list[Cell]] = [
-        [str(number), "" if one.seconds is None else duration(one.seconds), phase_words(one.phase), one.title]
-        for number, one in enumerate(report.steps, 1)
+        [str(number), "" if step.seconds is None else duration(step.seconds), phase_words(step.phase), step.title]
+        for number, step in enumerate(report.steps, 1)
     ]
     columns = [Column("", right=True), Column("DURATION", right=True), Column("RESULT"), Column("STEP")]
     print_rows(columns, rows, console)
     for line in report.unlike:
         print_led("lab difference: ", "unseen", Text(line, "unseen"), console)
     print_findings(report.findings, console, well="")
-    for one in (one for one in report.steps if one.phase in FAILED):
-        print_led(f"{phase_words(one.phase)[0]}: ", "bad", Text(f"{one.title}: {one.why}"), console)
-    what = " ".join((report.runbook, *report.settings))
-    word, style = ("rehearsal failed: ", "bad") if report.exit_code else ("rehearsal passed: ", "good")
-    print_led(word, style, Text(f"{what}, in {duration(report.seconds)} on a lab modeled on {report.cluster}"), console)
+    for step in (step for step in report.steps if step.phase in FAILED):
+        print_led(f"{phase_words(step.phase)[0]}: ", "bad", Text(f"{step.title}: {step.why}"), console)
+    subject = " ".join((report.runbook, *report.settings))
+    label, style = ("rehearsal failed: ", "bad") if report.exit_code else ("rehearsal passed: ", "good")
+    print_led(
+        label, style, Text(f"{subject}, in {duration(report.seconds)} on a lab modeled on {report.cluster}"), console
+    )
