@@ -19,8 +19,6 @@ from pvefleet.guests.copies import written_to
 from pvefleet.guests.gates import OWNERS_DISAGREE, Moved, numbers, owners, running, speaking, unlocked
 from pvefleet.guests.replica_tail import Pool, pool_of
 
-__all__ = ["speaking"]
-
 
 def not_elsewhere(facts: ClusterFacts, *, lost: str, guests: Iterable[Moved]) -> Verdict:
     """Check that each guest is owned either by the failed node or already by its target.
