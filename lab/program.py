@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-_INSTALLED = Path(__file__).parent.parent.name == "_beside"
+_INSTALLED = Path(__file__).parent.parent.name == "_bundled"
 
 LAB_PROGRAM = "pvefleet" if _INSTALLED else "inv"
 """The program that has the tasks ``lab.*``."""

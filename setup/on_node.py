@@ -14,7 +14,7 @@ def main() -> None:
     held = os.memfd_create("pvefleet.pyz")
     file = Path(f"/proc/self/fd/{held}")
     file.write_bytes(Path(__file__).parent.read_bytes())
-    sys.path[:1] = [str(file / "pvefleet/_beside"), str(file)]
+    sys.path[:1] = [str(file / "pvefleet/_bundled"), str(file)]
     from pvefleet.__main__ import main_on_node
 
     main_on_node()

@@ -24,9 +24,11 @@ LIBRARIES = ("invoke", "jc", "jinja2", "markdown-it-py", "markupsafe", "mdurl", 
 _PACKAGES = {"markdown-it-py": "markdown_it"}
 EARLIEST = 315532800
 """1980, where ZIP's time begins."""
-_LEFT_OUT = ("pvefleet/_beside/lab/", "pvefleet/_beside/tests/")
+_LEFT_OUT = ("pvefleet/_bundled/lab/", "pvefleet/_bundled/tests/")
 """Parts of the wheel that need more than a node has."""
-_START = "pvefleet/_beside/setup/on_node.py"
+_START = "pvefleet/_bundled/setup/on_node.py"
+_START_0_2 = "pvefleet/_beside/setup/on_node.py"
+"""The entry point in a file of release 0.2.0, which ``--file`` still accepts."""
 _HEAD = b'#!/usr/bin/python3 -IS\n"This file is truncated: copy pvefleet.pyz again.\n'
 """The node's own interpreter, whatever somebody has installed for it or set in the environment.
 
@@ -52,7 +54,7 @@ def ours() -> bytes:
     root = project_root()
     if root.is_file():
         return read(root)
-    if root.name == "_beside":
+    if root.name == "_bundled":
         files = [one for one in distribution("pvefleet").files or () if one.suffix != ".pyc"]
         return build({str(one): one.read_binary() for one in files if one.parts[0].startswith("pvefleet")})
     with tempfile.TemporaryDirectory() as folder:
@@ -70,7 +72,8 @@ def read(file: Path) -> bytes:
     try:
         data = file.read_bytes()
         with zipfile.ZipFile(io.BytesIO(data)) as archive:
-            if _START in archive.namelist() and data.startswith(b"#!") and archive.testzip() is None:
+            has_entry_point = not {_START, _START_0_2}.isdisjoint(archive.namelist())
+            if has_entry_point and data.startswith(b"#!") and archive.testzip() is None:
                 return data
     except OSError as error:
         raise UsageError(f"cannot read {file}: {error.strerror}") from error

@@ -43,6 +43,7 @@ class ChangeOptions:
         unattended: ask nothing, show nothing, and wait where it cannot be now.
         one_of_several: is it one of the changes that ``accept`` is for? Then it takes what is about it.
         asks_to_apply: the task only plans unless ``--apply`` is given.
+        quiet: print neither the plan nor the progress. For callers of the Python API, which have no command line.
     """
 
     plan: bool = False
@@ -53,6 +54,7 @@ class ChangeOptions:
     unattended: bool = False
     one_of_several: bool = False
     asks_to_apply: bool = False
+    quiet: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,7 +150,7 @@ def _change_now(
     informed: Informed | None,
     monitor: LivenessMonitor | None,
 ) -> PlanReport | RunReport:
-    with progress(as_json=options.as_json, quiet=options.unattended) as tell:
+    with progress(as_json=options.as_json, quiet=options.unattended or options.quiet) as tell:
         site = site_of(fleet, tell, procedure=procedure, monitor=monitor)
         looks = Looks(site)
         if informed:
@@ -163,9 +165,9 @@ def _change_now(
             accepts = planning.about(procedure, facts, accepts)
         planned = planning.plan_calmly(procedure, facts, accepts, looks)
         if options.plan:
-            runs_it = planned.report.steps and not planned.report.refusals
-            command = _doing_it(sys.argv, asks_to_apply=options.asks_to_apply)
-            return replace(planned.report, next_command=command) if runs_it else planned.report
+            if options.quiet or planned.report.refusals or not planned.report.steps:
+                return planned.report
+            return replace(planned.report, next_command=_doing_it(sys.argv, asks_to_apply=options.asks_to_apply))
         if planned.report.refusals:
             raise _refuse(planned.report, options)
         if options.unattended:
@@ -196,11 +198,12 @@ def new_run(fleet: Fleet) -> str:
 
 def _refuse(report: PlanReport, options: ChangeOptions) -> Refused:
     """Show the findings of a refused plan, and return the error. With ``--json`` the error itself has the reason."""
-    if not options.as_json:
+    shows_plan = not (options.as_json or options.quiet)
+    if shows_plan:
         present_plan(report, lambda _report: print_refused_plan)
     flags = accept_flags(report)
     return Refused(
-        f"refused, no changes were made: {report.reasons[0] if options.as_json else refusal(report)}",
+        f"refused, no changes were made: {refusal(report) if shows_plan else report.reasons[0]}",
         hint=f"to accept the risk, add {flags}" if flags else report.next_command,
     )
 
@@ -209,7 +212,7 @@ def _ask(planned: planning.Planned, options: ChangeOptions, environment: Environ
     """Show the plan and obtain the operator's consent. Return the confirmation text, if the plan has one."""
     report = planned.report
     prompts = environment.interactive and not (options.confirm if report.confirmation else options.yes)
-    if not options.as_json:
+    if not (options.as_json or options.quiet):
         present_plan(report, view_of)
     elif prompts:
         present_plan(report.impact, lambda _lines: print_impact)

@@ -155,7 +155,7 @@ def _readings(tokens: Sequence[str], tasks: Collection) -> Iterator[tuple[str, l
     names = tasks.task_names
     for index, token in enumerate(tokens):
         before, after = list(tokens[:index]), tokens[index + 1 :]
-        if (name := SHORT_NAMES.get(token, token)) in names:
+        if (name := token if token in names else SHORT_NAMES.get(token, token)) in names:
             yield name, before, after
         for at, noun in enumerate(before):
             if (name := f"{noun}.{token}") in names:

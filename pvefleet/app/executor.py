@@ -23,8 +23,7 @@ from pvefleet.app.fleet_builder import Selection, fleet_for_task
 from pvefleet.app.on_node import from_files, of_a_node, this_node, without_nodes
 from pvefleet.app.own_commands import OwnCommands
 from pvefleet.app.scope import CLUSTER, LOCAL, Targets, with_default
-from pvefleet.app.task import FleetTask
-from pvefleet.app.task_definition import NODE_ARGUMENT, check_typed
+from pvefleet.app.task_definition import NODE_ARGUMENT, TaskDefinition, check_typed
 from pvefleet.core.errors import ExitCode, PvefleetError, UsageError, worst_exit
 from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.environment import Environment, current
@@ -79,14 +78,14 @@ class FleetExecutor(Executor):
         if self.config.run.dry:
             raise UsageError("--dry is not supported", hint="to preview a change, use --plan or --dry-run")
         command = self.core.remainder
-        if command and not any(isinstance(call.task, FleetTask) and call.task.as_login for call in calls):
+        if command and not any(isinstance(call.task, TaskDefinition) and call.task.as_login for call in calls):
             typed = shlex.join(sys.argv[sys.argv.index("--") + 1 :]) if "--" in sys.argv else command
             task = f"-H {hosts} cluster.exec" if hosts else "cluster.exec NODE"
             raise UsageError("a command after -- requires cluster.exec", hint=f"{PROGRAM} {task} -- {typed}")
         expanded = []
         for call in calls:
             check_typed({**call.kwargs, "hosts": hosts, "command": call.kwargs.get("command") or command})
-            if not isinstance(call.task, FleetTask):
+            if not isinstance(call.task, TaskDefinition):
                 if hosts:
                     raise UsageError(f"{call.task.name} runs locally and does not accept -H")
                 expanded.append(call)
@@ -123,7 +122,7 @@ class FleetExecutor(Executor):
         options += [f"--connect-timeout={seconds}"] if (seconds := given["connect-timeout"].value) else []
         return OwnCommands(self.collection, tuple(options), on_node=on_node)
 
-    def _fleet(self, task: FleetTask, hosts: str | None, nodes: str) -> Fleet:
+    def _fleet(self, task: TaskDefinition, hosts: str | None, nodes: str) -> Fleet:
         environment, stands_on = current(), ""
         arguments = self.core[0].args
         if not self.config.get(LOCAL, False):

@@ -55,7 +55,7 @@ def choose(
             example = _NODE.sub(inventory.nodes[0].name, words) if inventory.nodes else words
             hint = f"for example: {PROGRAM} {task} {example}"
             raise UsageError(f"{task} requires {count}, as an argument or with -H", hint=hint)
-        cluster = _default(inventory)
+        cluster = default_cluster(inventory)
         return cluster, cluster.nodes
     chosen = select(inventory, hosts.split(","))
     names = sorted({entry.cluster for entry in chosen})
@@ -83,7 +83,7 @@ def with_unlisted(inventory: Inventory, hosts: str) -> tuple[Inventory, tuple[st
     if not strange:
         return inventory, ()
     known = [entry.cluster for name in names for entry in meant(name, inventory.nodes)]
-    cluster = known[0] if known else _default(inventory).name
+    cluster = known[0] if known else default_cluster(inventory).name
     new = tuple(NodeEntry(name, name, cluster, Endpoint("", 0)) for name in dict.fromkeys(strange))
     clusters = (replace(one, nodes=(*one.nodes, *new)) if one.name == cluster else one for one in inventory.clusters)
     return replace(inventory, clusters=tuple(clusters)), tuple(entry.name for entry in new)
@@ -98,7 +98,8 @@ def with_default(inventory: Inventory, name: str) -> Inventory:
     return replace(inventory, clusters=clusters) if name else inventory
 
 
-def _default(inventory: Inventory) -> ClusterEntry:
+def default_cluster(inventory: Inventory) -> ClusterEntry:
+    """Return the only cluster or the default cluster. Raise UsageError if there is neither."""
     if len(inventory.clusters) == 1:
         return inventory.clusters[0]
     for cluster in inventory.clusters:

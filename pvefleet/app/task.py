@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from pvefleet.app.change import ChangeOptions
     from pvefleet.fleet.fleet import Fleet
 
-_PASSES = frozenset({ExitCode.OK, ExitCode.WARNING, ExitCode.CRITICAL})
+NON_FATAL_CODES = frozenset({ExitCode.OK, ExitCode.WARNING, ExitCode.CRITICAL})
 """Exit codes that describe the cluster rather than the command, so the next task on the command line still runs."""
 
 
@@ -83,7 +83,7 @@ class FleetTask(TaskDefinition):
         if reports and context.fleet.cluster:
             remember(context.fleet.environment, context.fleet.cluster, reports[0])
         self.times_called += 1
-        if code not in _PASSES or (code and not with_executor):
+        if code not in NON_FATAL_CODES or (code and not with_executor):
             raise Exit(code=int(code))
         return code
 
@@ -194,7 +194,7 @@ def _deliver(report: Any, fleet: Any, *, output: Output, lines: bool) -> IntEnum
         return code
     name = getattr(report, "id", "")
     report_error(Undelivered(why, hint=f"show the outcome of the run: {PROGRAM} run.show {name}" if name else ""))
-    return Undelivered.exit_code if code in _PASSES else code
+    return Undelivered.exit_code if code in NON_FATAL_CODES else code
 
 
 def fleet(**options: Any) -> Callable[[Callable[..., Any]], FleetTask]:

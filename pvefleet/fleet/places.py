@@ -20,13 +20,13 @@ if TYPE_CHECKING:
 
 # Links stay: the single file is reached by one, to a copy in memory that has no other name.
 _PACKAGE = Path(__file__).absolute().parents[1]
-_BESIDE = _PACKAGE / "_beside"
+_BUNDLED = _PACKAGE / "_bundled"
 """In the installed package it holds what stands beside pvefleet/ in a checkout."""
 
 
 def project_root() -> Path:
     """Return the folder that holds fabfile/, parsers/ and lab/."""
-    return _BESIDE if _BESIDE.is_dir() else _PACKAGE.parent
+    return _BUNDLED if _BUNDLED.is_dir() else _PACKAGE.parent
 
 
 def typed_path(text: str) -> Path:
@@ -95,7 +95,7 @@ def _folders() -> Iterator[Path]:
     # Whoever looks into /etc/pve may wait for ever.
     if here and not here.is_relative_to("/etc/pve") and os.access(here, os.X_OK):
         yield here
-    if (root := project_root()) not in (here, _BESIDE) and root.is_dir():
+    if (root := project_root()) not in (here, _BUNDLED) and root.is_dir():
         yield root
     from platformdirs import user_config_path
 

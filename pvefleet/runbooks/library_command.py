@@ -81,7 +81,7 @@ def _refuse_oversized(file: Path) -> None:
 
 def library(environment: Environment) -> dict[str, dict[str, RunbookFile]]:
     """Return every file, by name and language. One's own takes the place of a shipped one, in all languages."""
-    packed = files("pvefleet") / "_beside" / "runbooks"
+    packed = files("pvefleet") / "_bundled" / "runbooks"
     shipped = packed if packed.is_dir() else project_root() / "runbooks"
     hosts = hosts_toml_in_use(environment)
     found = _by_name(_files(shipped, own=False))

@@ -118,7 +118,7 @@ def test_texts_in_french_schemas_and_completion_come_along(bundle: Path) -> None
     look = f"import sys; sys.path.insert(0, {str(bundle)!r}); from pvefleet.views.translation import translator"
     assert ran(bundle, code=f"{look}; print(translator('fr')('warning'))")[1] == "avertissement\n"
     schema = f"import sys; sys.path.insert(0, {str(bundle)!r}); from importlib.resources import files"
-    schema += "; print((files('pvefleet') / '_beside/schemas/cluster.status.json').read_text())"
+    schema += "; print((files('pvefleet') / '_bundled/schemas/cluster.status.json').read_text())"
     assert json.loads(ran(bundle, code=schema)[1])["title"] == "cluster.status --json"
     assert "_complete_pvefleet" in ran(bundle, "completion", "bash")[1]
     assert ran(bundle, "--complete", "--", "pvefleet cluster.stat")[1].split() == ["cluster.status"]

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import gettext
+import os
+import pwd
 import re
 import subprocess
 import sys
 import zipfile
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.fleet.conftest import Site
 from tests.support.package import ROOT, empty_environment, pip, site_packages, wheel
 from tests.support.waiting import HANGS
 
@@ -60,9 +64,9 @@ def test_whoever_installs_it_gets_one_package(made: Path) -> None:
     names = zipfile.ZipFile(made).namelist()
 
     assert {name.partition("/")[0] for name in names} == {"pvefleet", f"pvefleet-{made.name.split('-')[1]}.dist-info"}
-    beside = {name.split("/")[2] for name in names if name.startswith("pvefleet/_beside/")}
-    assert beside == {"fabfile", "lab", "parsers", "runbooks", "schemas", "setup", "tests"}
-    assert {name.split("/")[3] for name in names if name.startswith("pvefleet/_beside/tests/")} == {"acceptance"}
+    bundled = {name.split("/")[2] for name in names if name.startswith("pvefleet/_bundled/")}
+    assert bundled == {"fabfile", "lab", "parsers", "runbooks", "schemas", "setup", "tests"}
+    assert {name.split("/")[3] for name in names if name.startswith("pvefleet/_bundled/tests/")} == {"acceptance"}
 
 
 @pytest.mark.parametrize(
@@ -179,11 +183,11 @@ def test_an_editable_installation_runs_the_checkout(tmp_path: Path) -> None:
 
 def test_the_wheel_contains_the_source_unchanged(made: Path) -> None:
     def source(name: str) -> Path:
-        return ROOT / name.replace("pvefleet/_beside/schemas/", "docs/schemas/").removeprefix("pvefleet/_beside/")
+        return ROOT / name.replace("pvefleet/_bundled/schemas/", "docs/schemas/").removeprefix("pvefleet/_bundled/")
 
     with zipfile.ZipFile(made) as archive:
         names = [name for name in archive.namelist() if name.startswith("pvefleet/")]
-        assert "pvefleet/_beside/fabfile/cluster.py" in names
+        assert "pvefleet/_bundled/fabfile/cluster.py" in names
         assert [name for name in names if archive.read(name) != source(name).read_bytes()] == []
 
 
@@ -198,3 +202,172 @@ def test_the_wheel_contains_the_french_catalogue(made: Path) -> None:
 def test_pip_refuses_it_for_an_older_python_in_a_line(made: Path, tmp_path: Path) -> None:
     with pytest.raises(AssertionError, match=r"requires a different Python: 3.10.0 not in '>=3.11'"):
         pip("download", "--no-index", "--no-deps", "--python-version", "3.10", "--dest", tmp_path, made)
+
+
+def manual_example(containing: str) -> str:
+    """Return the Python example of docs/python.md that contains the given text."""
+    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/python.md").read_text(), re.DOTALL)
+    (example,) = (block for block in blocks if containing in block)
+    return example
+
+
+@pytest.fixture
+def project(elsewhere: Path, tmp_path: Path) -> Iterator[Path]:
+    """An operator's directory whose hosts.toml lists two SSH servers on loopback, which run commands on this host."""
+    site = Site(tmp_path)
+    user = pwd.getpwuid(os.getuid()).pw_name
+    lines = ['known_hosts = "known_hosts"', "[clusters.lab]", f'user = "{user}"', 'identity = "id"']
+    for name in ("pve01", "pve02"):
+        lines += [f"[clusters.lab.nodes.{name}]", f'address = "127.0.0.1:{site.server(name).endpoint.port}"']
+    (tmp_path / "hosts.toml").write_text("\n".join(lines))
+    yield tmp_path
+    site.close()
+
+
+def stock_fab(python: Path, project: Path, *argv: str) -> tuple[int, str, str]:
+    return ran(python, "-m", "fabric", *argv, cwd=project, home=project)
+
+
+_GLOBAL_STATE = """\
+import atexit, gc, signal, sys
+import invoke  # It loads modules of the standard library that register exit handlers.
+registered = []
+atexit.register = registered.append
+def state():
+    handlers = [signal.getsignal(number) for number in (signal.SIGINT, signal.SIGHUP, signal.SIGPIPE)]
+    streams = sys.stdout, sys.stderr, sys.stdin.errors
+    return streams, sys.excepthook, handlers, gc.get_threshold(), list(sys.path), list(registered)
+before = state()
+{imports}
+assert state() == before, (before, state())
+"""
+
+
+def test_importing_the_installed_api_changes_nothing_global(python: Path, elsewhere: Path) -> None:
+    script = _GLOBAL_STATE.format(imports="import pvefleet.parsers, pvefleet.api; pvefleet.api.mount()")
+    assert ran(python, "-c", script, cwd=elsewhere, home=elsewhere) == (0, "", "")
+
+
+def test_importing_the_checkout_changes_nothing_global(tmp_path: Path) -> None:
+    script = _GLOBAL_STATE.format(imports="import fabfile, tasks, pvefleet.api")
+    assert ran(Path(sys.executable), "-c", script, cwd=ROOT, home=tmp_path) == (0, "", "")
+
+
+@pytest.mark.parametrize("installed", [True, False], ids=["installed", "checkout"])
+def test_public_parsers_are_the_modules_that_the_product_uses(python: Path, elsewhere: Path, installed: bool) -> None:
+    script = """\
+import pvefleet.parsers.corosync_conf
+from pvefleet.parsers import corosync_conf, names
+from pvefleet.parsers.errors import ParseError
+from pvefleet.app import node_inventory
+assert corosync_conf is pvefleet.parsers.corosync_conf is node_inventory.corosync_conf
+assert ParseError is node_inventory.ParseError
+assert "corosync_conf" in names()
+"""
+    tool, cwd = (python, elsewhere) if installed else (Path(sys.executable), ROOT)
+    assert ran(tool, "-c", script, cwd=cwd, home=elsewhere) == (0, "", "")
+
+
+def test_another_module_named_parsers_is_reported(python: Path, project: Path) -> None:
+    (project / "parsers.py").touch()
+    code, _, err = ran(python, "-c", "import parsers, pvefleet.api", cwd=project, home=project)
+
+    assert code == 1
+    assert "ImportError: pvefleet needs the module name 'parsers'" in err
+
+
+def test_the_manuals_parser_examples_work_in_python_and_in_jc(python: Path, project: Path) -> None:
+    status = ROOT / "tests/fixtures/released/82c1e515/recording/pve01/quorum.out"
+    plugin = project / ".local/share/jc/jcparsers/corosync_quorumtool.py"
+    plugin.parent.mkdir(parents=True)
+    plugin.write_text(manual_example("import info, parse"))
+    (project / "example.py").write_text(manual_example("sys.stdin.read()"))
+    script = f"{python} example.py <{status} && {python} -m jc --corosync-quorumtool <{status}"
+
+    code, out, err = ran(Path("/bin/sh"), "-c", script, cwd=project, home=project)
+
+    assert (code, err) == (0, "")
+    quorate, votes, document = out.splitlines()
+    assert quorate == "True"
+    assert f'"total_votes":{votes},' in document
+
+
+def test_the_wheel_declares_that_it_is_typed(made: Path) -> None:
+    assert "pvefleet/py.typed" in zipfile.ZipFile(made).namelist()
+
+
+def test_the_installed_api_runs_a_command_and_returns_a_report(python: Path, project: Path) -> None:
+    script = """\
+from pvefleet import api
+cluster = api.open_inventory()
+print(cluster.name, *cluster.nodes)
+(result,) = cluster.run("echo hello; exit 3", nodes=["pve02"]).nodes
+print(result.node, result.exit, result.stdout.strip())
+print(type(cluster.report("explain", code="NOD-E-0001")).__name__)
+try:
+    cluster.plan("node.drain")
+except api.UsageError as error:
+    print(error.message)
+"""
+    code, out, err = ran(python, "-c", script, cwd=project, home=project)
+
+    assert (code, err) == (0, "")
+    assert out.splitlines()[:3] == ["lab pve01 pve02", "pve02 3 hello", "ExplainReport"]
+    assert out.splitlines()[3].startswith("node.drain requires exactly one node")
+
+
+def test_the_manuals_fabfile_runs_its_own_tasks_and_ours(python: Path, project: Path) -> None:
+    (project / "fabfile.py").write_text(manual_example("api.mount"))
+    kernel = os.uname().release
+
+    assert stock_fab(python, project, "kernels") == (0, f"pve01 {kernel}\npve02 {kernel}\n", "")
+    code, out, err = stock_fab(python, project, "cluster", "exec", "pve02", "--", "echo", "mounted")
+    assert (code, err) == (0, "")
+    assert "mounted" in out
+
+
+def test_the_manuals_fabfile_takes_no_snapshot_without_pinned_host_keys(python: Path, project: Path) -> None:
+    (project / "fabfile.py").write_text(manual_example("api.mount"))
+    (project / "known_hosts").write_text("")
+
+    assert stock_fab(python, project, "before-update", "100", "kernels") == (11, "", "")
+
+
+_MIXED_FABFILE = """\
+import atexit
+import fabric
+from pvefleet import api
+
+atexit.register(print, "exit handler")
+
+@api.task
+def status(cluster, command=""):
+    print(*(result.node for result in cluster.run("true").nodes))
+    return {"my": "value"}
+
+@fabric.task
+def plain(connection):
+    print(type(connection).__name__, connection.host)
+
+ns = api.mount(status, plain)
+"""
+
+
+@pytest.mark.parametrize(
+    ("argv", "code", "printed"),
+    [
+        (("-H", "pve02", "status"), 0, "pve02\n"),
+        (("-H", "127.0.0.1", "plain"), 0, "Connection 127.0.0.1\n"),
+        (("plain", "cluster.status"), 2, ""),
+    ],
+    ids=["own-result", "plain-task", "both-kinds"],
+)
+def test_operator_tasks_end_normally(
+    python: Path, project: Path, argv: tuple[str, ...], code: int, printed: str
+) -> None:
+    (project / "fabfile.py").write_text(_MIXED_FABFILE)
+
+    exit_code, out, err = stock_fab(python, project, *argv)
+
+    assert (exit_code, out) == (code, f"{printed}exit handler\n")
+    assert "Traceback" not in err
