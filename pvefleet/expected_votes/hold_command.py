@@ -43,7 +43,9 @@ def keep(fleet: Fleet, held: KeptVotes, options: ChangeOptions) -> Any:
     first = change(fleet, held.procedure, options)
     if options.plan or first.exit_code:
         return first
-    return _reports(fleet, held.procedure, replace(options, yes=True, confirm=held.procedure.confirmation), first)
+    return _reports(
+        fleet, held.procedure, replace(options, yes=True, confirm=held.procedure.confirmation_text(None)), first
+    )
 
 
 def _reports(fleet: Fleet, procedure: Expected, options: ChangeOptions, first: Any) -> Iterator[Any]:

@@ -84,8 +84,7 @@ class Expected(Procedure[Premise]):
         """What the operator states of each node."""
         return {node: OperatorStatement(sentence(node), how) for node, how in self.off}
 
-    @property
-    def confirmation(self) -> str:
+    def confirmation_text(self, premise: Premise | None) -> str:  # noqa: ARG002
         """What has to be typed: that the nodes are off, or the number where their BMCs prove it."""
         return ", ".join(sentence(node) for node, _ in self.off) or f"expected {self.votes}"
 
@@ -151,8 +150,7 @@ class Expected(Procedure[Premise]):
             note=f"{' '.join(native)}; also removes a stale corosync.conf lock left by pvecm delnode",
         )
 
-    @property
-    def afterwards(self) -> tuple[str, ...]:
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:  # noqa: ARG002
         """What the operator has to know and do from now on."""
         away = ", ".join(node for node, _ in self.off) or "the offline nodes"
         return (
