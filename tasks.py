@@ -1,4 +1,4 @@
-"""The tasks of a checkout's Invoke: the lab, developer tasks, and the operator's tasks for the local node only."""
+"""Invoke tasks of a checkout: the lab, developer tasks, and the operator's tasks for the local node only."""
 
 import sys
 from pathlib import Path

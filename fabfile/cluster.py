@@ -26,10 +26,10 @@ def discover(c, address, user="", identity="", gateway="", fingerprint="", plan=
 
       pvefleet cluster.discover 10.0.1.11
     """
-    from pvefleet.discovery.command import discover as find
+    from pvefleet.discovery.command import discover as discover_cluster
 
     login = {"user": user, "identity": identity, "gateway": gateway, "fingerprint": fingerprint}
-    return find(c.fleet, address, **login, plan=plan, yes=yes, as_json=c.as_json)
+    return discover_cluster(c.fleet, address, **login, plan=plan, yes=yes, as_json=c.as_json)
 
 
 @fleet(reads=True, local=True, pages=True)
@@ -137,8 +137,8 @@ def logs(c, unit="", since="", grep="", lines="", follow=False):
     """
     from pvefleet.logs import command as journals
 
-    asked = journals.query(unit=unit, since=since, grep=grep, lines=lines)
-    return journals.follow(c.fleet, asked) if follow else journals.look(c.fleet, asked)
+    query = journals.query(unit=unit, since=since, grep=grep, lines=lines)
+    return journals.follow(c.fleet, query) if follow else journals.look(c.fleet, query)
 
 
 @fleet(
@@ -186,9 +186,9 @@ def expected(c, off, votes="", restore=False, hold=False):
       pvefleet cluster.expected 1 --off pve02=unplugged --off pve03=burnt --plan
       pvefleet cluster.expected --restore
     """
-    from pvefleet.expected_votes.command import expected as meant
+    from pvefleet.expected_votes.command import expected as build_procedure
 
-    return meant(c.fleet, votes, off=tuple(off), restore=restore, hold=hold)
+    return build_procedure(c.fleet, votes, off=tuple(off), restore=restore, hold=hold)
 
 
 @fleet(
@@ -280,10 +280,10 @@ def wizard(c, accept, answers="", language="", plan=False, yes=False):
       pvefleet cluster.wizard --answers prod.toml --language fr --plan
     """
     from pvefleet.app.change import ChangeOptions
-    from pvefleet.wizards.cluster_command import wizard as lead
+    from pvefleet.wizards.cluster_command import wizard as run_wizard
 
     options = ChangeOptions(plan=plan, yes=yes, accept=tuple(accept), as_json=c.as_json)
-    return lead(c.fleet, answers=answers, language=language, options=options)
+    return run_wizard(c.fleet, answers=answers, language=language, options=options)
 
 
 @fleet(
@@ -308,9 +308,9 @@ def backup(c, to="", with_secrets=False):
       pvefleet cluster.backup
       pvefleet cluster.backup --to ~/pve-backups --with-secrets
     """
-    from pvefleet.backup.command import backup as keep
+    from pvefleet.backup.command import backup as back_up
 
-    return keep(c.fleet, to=to, with_secrets=with_secrets)
+    return back_up(c.fleet, to=to, with_secrets=with_secrets)
 
 
 @fleet(changes=True, help={"stop-rest": "Hard-stop guests that do not shut down within their timeout."})
@@ -324,9 +324,9 @@ def shutdown(c, stop_rest=False):
 
       pvefleet cluster.shutdown --plan
     """
-    from pvefleet.drain.site_command import shutdown as meant
+    from pvefleet.drain.site_command import shutdown as build_procedure
 
-    return meant(c.fleet, stop_rest=stop_rest)
+    return build_procedure(c.fleet, stop_rest=stop_rest)
 
 
 @fleet(
@@ -350,6 +350,6 @@ def start(c, accept, wait="30", plan=False, yes=False):
       pvefleet cluster.start
     """
     from pvefleet.app.change import ChangeOptions
-    from pvefleet.drain.site_command import start as meant
+    from pvefleet.drain.site_command import start as start_cluster
 
-    return meant(c.fleet, wait, ChangeOptions(plan=plan, yes=yes, accept=tuple(accept), as_json=c.as_json))
+    return start_cluster(c.fleet, wait, ChangeOptions(plan=plan, yes=yes, accept=tuple(accept), as_json=c.as_json))

@@ -143,9 +143,9 @@ def acme_plugin(_c, plugin, api, data, delay="30"):
 
       pvefleet cluster.acme-plugin cloudflare --api cf --data cf.env
     """
-    from pvefleet.certificates.command import plugin as meant
+    from pvefleet.certificates.command import plugin as build_procedure
 
-    return meant(plugin, api=api, data=data, delay=delay)
+    return build_procedure(plugin, api=api, data=data, delay=delay)
 
 
 @fleet(

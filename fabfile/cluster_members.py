@@ -46,9 +46,9 @@ def remove(c, off, dead=False, drain=False):
       pvefleet cluster.remove pve02 pve03 --dead \\
         --off pve02=unplugged --off pve03=unplugged
     """
-    from pvefleet.joining.membership_command import remove as meant
+    from pvefleet.joining.membership_command import remove as build_procedure
 
-    return meant(c.fleet, dead=dead, off=tuple(off), drain=drain)
+    return build_procedure(c.fleet, dead=dead, off=tuple(off), drain=drain)
 
 
 @fleet(targets=Targets.ONE, changes=True)
@@ -63,9 +63,9 @@ def reset(c):
 
       pvefleet cluster.reset pve04 --plan
     """
-    from pvefleet.joining.membership_command import reset as procedure
+    from pvefleet.joining.membership_command import reset as build_procedure
 
-    return procedure(c.fleet)
+    return build_procedure(c.fleet)
 
 
 @fleet(
@@ -121,6 +121,6 @@ def preflight(c, address, to="", with_testinfra=False):
 
       pvefleet cluster.preflight pve02 pve03 --to prod
     """
-    from pvefleet.joining.preflight_command import preflight as look
+    from pvefleet.joining.preflight_command import preflight as run_preflight
 
-    return look(c.fleet, to=to, addresses=tuple(address), suite=with_testinfra)
+    return run_preflight(c.fleet, to=to, addresses=tuple(address), suite=with_testinfra)

@@ -57,9 +57,9 @@ def failover(c, off, lost="", to="", guests="@all", start="onboot", died=""):
       pvefleet guest.failover pve02 --off pve02='both plugs pulled' --plan
       pvefleet guest.failover pve02 --to pve03 --guests 100 --start all
     """
-    from pvefleet.failover.command import failover as meant
+    from pvefleet.failover.command import failover as build_procedure
 
-    return meant(c.fleet, lost=lost, to=to, guests=guests, start=start, off=tuple(off), died=died)
+    return build_procedure(c.fleet, lost=lost, to=to, guests=guests, start=start, off=tuple(off), died=died)
 
 
 _GUESTS = "Guests to select: 100,200-220,web*,@node-X,@tag-X,@pool-X,@running. A leading - excludes."
@@ -144,6 +144,6 @@ def salvage(c, node="", guests="@all"):
 
       pvefleet guest.salvage pve02
     """
-    from pvefleet.failover.command import salvage as meant
+    from pvefleet.failover.command import salvage as build_procedure
 
-    return meant(c.fleet, node=node, guests=guests)
+    return build_procedure(c.fleet, node=node, guests=guests)

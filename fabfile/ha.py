@@ -170,9 +170,9 @@ def maintenance(c, switch):
 
       pvefleet ha.maintenance pve02 on
     """
-    from pvefleet.drain.command import maintenance as meant
+    from pvefleet.drain.command import maintenance as build_procedure
 
-    return meant(c.fleet, switch)
+    return build_procedure(c.fleet, switch)
 
 
 _GUEST = "VMID or name of the guest."
@@ -240,10 +240,10 @@ def recover(c, guest, accept, way="", plan=False, yes=False):
       pvefleet ha.recover 100 --way keep --plan
     """
     from pvefleet.app.change import ChangeOptions
-    from pvefleet.ha.recover_command import recover as lead
+    from pvefleet.ha.recover_command import recover as recover_resource
 
     options = ChangeOptions(plan=plan, yes=yes, accept=tuple(accept), as_json=c.as_json)
-    return lead(c.fleet, guest, way=way, options=options)
+    return recover_resource(c.fleet, guest, way=way, options=options)
 
 
 @fleet(
@@ -273,8 +273,8 @@ def what_if(
     from pvefleet.ha import rules_command
     from pvefleet.ha.what_if_command import suppose
 
-    words = {"guests": guests, "prefer": prefer, "avoid": avoid, "together": together, "apart": apart, "strict": strict}
-    return suppose(c.fleet, lost=lost, drain=drain, rule=add_rule, wish=rules_command.wish(**words))
+    rule = {"guests": guests, "prefer": prefer, "avoid": avoid, "together": together, "apart": apart, "strict": strict}
+    return suppose(c.fleet, lost=lost, drain=drain, rule=add_rule, wish=rules_command.wish(**rule))
 
 
 @fleet(
@@ -296,6 +296,6 @@ def wizard(c, answers="", language="", plan=False, yes=False):
       pvefleet ha.wizard --plan
     """
     from pvefleet.app.change import ChangeOptions
-    from pvefleet.wizards.ha_command import wizard as lead
+    from pvefleet.wizards.ha_command import wizard as run_wizard
 
-    return lead(c.fleet, answers=answers, language=language, options=ChangeOptions(plan, yes, as_json=c.as_json))
+    return run_wizard(c.fleet, answers=answers, language=language, options=ChangeOptions(plan, yes, as_json=c.as_json))

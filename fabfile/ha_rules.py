@@ -51,8 +51,8 @@ def add_rule(
     """
     from pvefleet.ha import rules_command
 
-    words = {"guests": guests, "prefer": prefer, "avoid": avoid, "together": together, "apart": apart, "strict": strict}
-    return rules_command.add(name, rules_command.wish(**words, comment=comment, off=off))
+    rule = {"guests": guests, "prefer": prefer, "avoid": avoid, "together": together, "apart": apart, "strict": strict}
+    return rules_command.add(name, rules_command.wish(**rule, comment=comment, off=off))
 
 
 _CHANGES = {
@@ -95,9 +95,9 @@ def set_rule(
     """
     from pvefleet.ha import rules_command
 
-    words = {"guests": guests, "prefer": prefer, "avoid": avoid, "together": together, "apart": apart, "strict": strict}
-    words |= {"add_guests": add_guests, "drop_guests": drop_guests, "no_strict": no_strict, "off": off, "on": on}
-    return rules_command.change(name, rules_command.wish(**words, comment=comment))
+    rule = {"guests": guests, "prefer": prefer, "avoid": avoid, "together": together, "apart": apart, "strict": strict}
+    rule |= {"add_guests": add_guests, "drop_guests": drop_guests, "no_strict": no_strict, "off": off, "on": on}
+    return rules_command.change(name, rules_command.wish(**rule, comment=comment))
 
 
 @fleet(positional=("name",), changes=True, help={"name": HA_RULE_HELP["name"]})
@@ -137,8 +137,8 @@ def add_group(_c, name, guests="", prefer="", avoid="", strict=False, failback="
     """
     from pvefleet.ha import rules_command
 
-    words = {"guests": guests, "prefer": prefer, "avoid": avoid, "strict": strict, "failback": failback}
-    return rules_command.add_group(name, rules_command.wish(**words, comment=comment))
+    group = {"guests": guests, "prefer": prefer, "avoid": avoid, "strict": strict, "failback": failback}
+    return rules_command.add_group(name, rules_command.wish(**group, comment=comment))
 
 
 @fleet(
@@ -169,9 +169,9 @@ def set_group(
     """
     from pvefleet.ha import rules_command
 
-    words = {"guests": guests, "prefer": prefer, "avoid": avoid, "strict": strict, "failback": failback}
-    words |= {"add_guests": add_guests, "drop_guests": drop_guests, "no_strict": no_strict}
-    return rules_command.change_group(name, rules_command.wish(**words, comment=comment))
+    group = {"guests": guests, "prefer": prefer, "avoid": avoid, "strict": strict, "failback": failback}
+    group |= {"add_guests": add_guests, "drop_guests": drop_guests, "no_strict": no_strict}
+    return rules_command.change_group(name, rules_command.wish(**group, comment=comment))
 
 
 @fleet(positional=("name",), changes=True, help={"name": _GROUP["name"]})

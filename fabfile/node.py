@@ -50,9 +50,9 @@ def install(c, file="", plan=False, yes=False):
       pvefleet node.install --plan
       pvefleet node.install pve01 pve02
     """
-    from pvefleet.agent.command import install as on_nodes
+    from pvefleet.agent.command import install as install_agent
 
-    return on_nodes(c.fleet, file=file, plan=plan, yes=yes)
+    return install_agent(c.fleet, file=file, plan=plan, yes=yes)
 
 
 @fleet(positional=("node",), preconnect=True, help=dict(_ASKING))
@@ -65,9 +65,9 @@ def uninstall(c, plan=False, yes=False):
 
       pvefleet node.uninstall pve01
     """
-    from pvefleet.agent.command import uninstall as from_nodes
+    from pvefleet.agent.command import uninstall as uninstall_agent
 
-    return from_nodes(c.fleet, plan=plan, yes=yes)
+    return uninstall_agent(c.fleet, plan=plan, yes=yes)
 
 
 @fleet(preconnect=True)
@@ -79,9 +79,9 @@ def record(c):
     Exit codes: 0 done, 3 the agent is not installed on any node, 11 no node
     reachable, 20 failed on some nodes.
     """
-    from pvefleet.agent.record_command import record as write
+    from pvefleet.agent.record_command import record as write_recording
 
-    return write(c.fleet)
+    return write_recording(c.fleet)
 
 
 @fleet(
@@ -136,9 +136,9 @@ def power(c, action, accept, confirm="", plan=False):
       pvefleet node.power pve02 off --plan
       pvefleet node.power pve02 on
     """
-    from pvefleet.power.power_on_command import power as of_node
+    from pvefleet.power.power_on_command import power as run_power_action
 
-    return of_node(c.fleet, action, confirm=confirm, plan=plan, accept=accept)
+    return run_power_action(c.fleet, action, confirm=confirm, plan=plan, accept=accept)
 
 
 @fleet(targets=Targets.ONE, connects=False, as_login=True, local=True)
@@ -197,9 +197,9 @@ def undrain(c):
 
       pvefleet node.undrain pve02
     """
-    from pvefleet.drain.command import undrain as meant
+    from pvefleet.drain.command import undrain as build_procedure
 
-    return meant(c.fleet)
+    return build_procedure(c.fleet)
 
 
 _EMPTYING = {
@@ -227,9 +227,9 @@ def reboot(c, stop_rest=False, eject=False, update=False):
       pvefleet node.reboot pve02 --plan
       pvefleet node.reboot pve01 pve02 pve03 --update
     """
-    from pvefleet.drain.command import reboot as meant
+    from pvefleet.drain.command import reboot as build_procedure
 
-    return meant(c.fleet, stop_rest=stop_rest, eject=eject, update=update)
+    return build_procedure(c.fleet, stop_rest=stop_rest, eject=eject, update=update)
 
 
 @fleet(targets=Targets.ONE, changes=True, help=_EMPTYING)
@@ -243,6 +243,6 @@ def shutdown(c, stop_rest=False, eject=False):
 
       pvefleet node.shutdown pve02
     """
-    from pvefleet.drain.command import shutdown as meant
+    from pvefleet.drain.command import shutdown as build_procedure
 
-    return meant(c.fleet, stop_rest=stop_rest, eject=eject)
+    return build_procedure(c.fleet, stop_rest=stop_rest, eject=eject)

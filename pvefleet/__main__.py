@@ -1,4 +1,4 @@
-"""The command ``pvefleet``: installed on a workstation, or as a single file on a node."""
+"""The ``pvefleet`` command: installed on a workstation, or as a single file on a node."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ if TYPE_CHECKING:
 
 
 def main() -> None:
-    """Run what the command line says. Nobody else's ``parsers``, ``fabfile`` or ``lab`` comes before ours."""
+    """Run the command line. Our ``parsers``, ``fabfile`` and ``lab`` take precedence over modules of the same name."""
     sys.path.insert(0, str(project_root()))
     _run(_over_ssh)
 
 
 def main_on_node() -> None:
-    """Run it in the single file, whose own start has put everything on ``sys.path``."""
+    """Run the command line from the single file, whose entry point has already set ``sys.path``."""
     _run(_on_node)
 
 
@@ -48,13 +48,13 @@ def _on_node() -> Program:
 
 
 def _tasks() -> Collection:
-    """Return the operator's tasks, and the lab's unless the command line names an operator's task: they load slowly."""
+    """Return the operator's tasks. Add the lab's tasks, which load slowly, unless only operator tasks are named."""
     from pvefleet.app.command_line import SHORT_NAMES
 
-    tasks, words = _operators_tasks(), sys.argv[1:]
+    tasks, tokens = _operators_tasks(), sys.argv[1:]
     nouns = {*tasks.collections, *tasks.tasks, *SHORT_NAMES}
-    names_task = any(word.partition(".")[0] in nouns for word in words)
-    if not names_task or any(word.startswith("lab") for word in words):
+    names_task = any(token.partition(".")[0] in nouns for token in tokens)
+    if not names_task or any(token.startswith("lab") for token in tokens):
         from lab.cli import ns
 
         tasks.add_collection(ns)
@@ -62,8 +62,8 @@ def _tasks() -> Collection:
         from lab.cli import demo_task
         from pvefleet.fleet.environment import current
 
-        started = sys.orig_argv[: len(sys.orig_argv) - len(sys.argv) + 1]
-        tasks.add_task(demo_task(started, current().state_folder))
+        launch_command = sys.orig_argv[: len(sys.orig_argv) - len(sys.argv) + 1]
+        tasks.add_task(demo_task(launch_command, current().state_folder))
     return tasks
 
 

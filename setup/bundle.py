@@ -1,4 +1,4 @@
-"""Makes dist/pvefleet.pyz of this checkout. One commit and one requirements.lock give the same bytes."""
+"""Build dist/pvefleet.pyz from this checkout. The same commit and requirements.lock produce the same bytes."""
 
 import os
 import subprocess
@@ -14,29 +14,29 @@ from pvefleet.agent.single_file import EARLIEST, build  # noqa: E402
 
 
 def main(target: Path) -> None:
-    """Write the file, at once as a whole."""
+    """Write the file to *target* atomically."""
     target.parent.mkdir(exist_ok=True)
-    half = target.with_name(f".{target.name}.{os.getpid()}")
-    half.write_bytes(build(wheel(), commit_time()))
-    half.chmod(0o755)
-    half.replace(target)
+    temporary = target.with_name(f".{target.name}.{os.getpid()}")
+    temporary.write_bytes(build(wheel(), commit_time()))
+    temporary.chmod(0o755)
+    temporary.replace(target)
 
 
 def wheel() -> dict[str, bytes]:
-    """Return what is in the wheel."""
-    with tempfile.TemporaryDirectory() as folder:
-        argv = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", folder]
+    """Build the wheel and return the content of each file in it, by name."""
+    with tempfile.TemporaryDirectory() as directory:
+        argv = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", directory]
         subprocess.run(argv, cwd=ROOT, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=True)
-        (made,) = Path(folder).glob("*.whl")
-        with zipfile.ZipFile(made) as archive:
+        (wheel_file,) = Path(directory).glob("*.whl")
+        with zipfile.ZipFile(wheel_file) as archive:
             return {name: archive.read(name) for name in archive.namelist()}
 
 
 def commit_time() -> int:
-    """Return when the commit was made; as early as can be for a tree without git."""
+    """Return the time of the last commit, or the earliest time that ZIP allows if there is no git repository."""
     argv = ["git", "-c", f"safe.directory={ROOT}", "log", "-1", "--format=%ct"]
-    said = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=False).stdout
-    return int(said or EARLIEST)
+    output = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=False).stdout
+    return int(output or EARLIEST)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
-"""The checkout's ``fab``: Fabric's own, but that a command for nodes needs a task.
+"""The checkout's ``fab``: stock Fabric, except that a command after ``--`` requires a task.
 
-Without one Fabric reads neither fabfile/ nor fabric.yaml, and logs in without the host keys that hosts.toml pins.
+Without a task, Fabric reads neither fabfile/ nor fabric.yaml, and logs in without the host keys pinned in hosts.toml.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from invoke.exceptions import ParseError
 
 
 def task_missing() -> str:
-    """Return the command line that was meant where there is a command for nodes and no task; empty else."""
+    """Return the corrected command line if there is a remote command but no task, otherwise an empty string."""
     program.normalize_argv(None)
     try:
         program.parse_core_args()
     except ParseError:
-        return ""  # which Fabric will tell itself
+        return ""  # Fabric reports the error itself.
     if not program._remainder_only:
         return ""
     hosts = program.args.hosts.value
@@ -26,9 +26,9 @@ def task_missing() -> str:
 
 
 def main() -> None:
-    """Run Fabric, or refuse."""
-    if meant := task_missing():
-        sys.stderr.write(f"error: a command after -- requires cluster.exec\n  hint: {meant}\n")
+    """Run Fabric, unless the command line has a remote command without a task."""
+    if corrected := task_missing():
+        sys.stderr.write(f"error: a command after -- requires cluster.exec\n  hint: {corrected}\n")
         sys.exit(2)
     program.run()
 

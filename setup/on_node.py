@@ -1,4 +1,4 @@
-"""How pvefleet.pyz begins, as its ``__main__.py``. A Python that is too old for the rest can read this."""
+"""The ``__main__.py`` of pvefleet.pyz. This file must be readable by a Python that is too old for the rest."""
 
 import os
 import sys
@@ -6,13 +6,13 @@ from pathlib import Path
 
 
 def main() -> None:
-    """Find what is in the file, and run the command line."""
+    """Add the archive to ``sys.path`` and run the command line."""
     if sys.version_info < (3, 11):  # noqa: UP036
         os.write(2, f"error: pvefleet requires Python 3.11 or newer, but this is {sys.version.split()[0]}\n".encode())
         sys.exit(2)
-    # Modules are loaded when they are needed: by then the file may have been replaced, or its USB stick pulled.
-    held = os.memfd_create("pvefleet.pyz")
-    file = Path(f"/proc/self/fd/{held}")
+    # Import from a copy in memory: modules load lazily, and the file may be replaced or its USB stick removed.
+    descriptor = os.memfd_create("pvefleet.pyz")
+    file = Path(f"/proc/self/fd/{descriptor}")
     file.write_bytes(Path(__file__).parent.read_bytes())
     sys.path[:1] = [str(file / "pvefleet/_bundled"), str(file)]
     from pvefleet.__main__ import main_on_node

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Makes a virtual environment exactly as a lock file says, and sees to the Debian packages around it.
+# Create a virtual environment from a lock file, and install the Debian packages that the project needs.
 #
 #   setup/setup.sh [VENV LOCK]        default: .venv requirements.lock
 #
-# Safe to repeat: with nothing to do it takes a fraction of a second. As root it installs missing Debian packages; for
-# anybody else it says in one line which ones to install. PYTHON=/path/to/python3 chooses another interpreter.
+# Safe to repeat: with nothing to do, it takes a fraction of a second. As root, it installs missing Debian packages;
+# otherwise it lists them in one line. PYTHON=/path/to/python3 selects another interpreter.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -15,8 +15,8 @@ PATH=$PATH:/usr/sbin:/sbin
 say() { printf 'setup: %s\n' "$*"; }
 fail() { printf 'setup: %s\n' "$*" >&2; exit 1; }
 
-# What the lab runs on this machine, and the Debian package that brings it. Everything else it has in the root file system
-# that mmdebstrap makes.
+# The programs that the lab runs on this host, each with its Debian package. Everything else is in the root file system
+# that mmdebstrap builds.
 lab_needs=(
   mmdebstrap:mmdebstrap
   newuidmap:uidmap
@@ -33,8 +33,8 @@ missing_lab_packages() {
   done | sort -u
 }
 
-# Prints the path of the first interpreter that is new enough and passes the Python expression $1. The distribution's own
-# comes first: one that was compiled on the spot, as pyenv does it, is not optimised, and takes half as long again.
+# Print the path of the first interpreter that is new enough and satisfies the Python expression $1. The distribution's
+# interpreter comes first: a locally compiled one, as from pyenv, is not optimized and takes about 50% longer.
 find_python() {
   local candidate
   for candidate in ${PYTHON:-/usr/bin/python3 python3 python3.14 python3.13 python3.12 python3.11}; do
@@ -49,7 +49,7 @@ PY
 }
 can_make_venvs='all(map(importlib.util.find_spec, ("venv", "ensurepip")))'
 
-# The package that is missing for Python itself; nothing where an interpreter with venv is there.
+# Print the missing Python package, or nothing if an interpreter with venv is installed.
 missing_python_package() {
   local python
   if find_python "$can_make_venvs" >/dev/null; then return; fi
@@ -65,7 +65,7 @@ apt_install() {
   log=$(mktemp)
   export DEBIAN_FRONTEND=noninteractive
   say "installing $*"
-  # The package lists are fetched only where the ones at hand do not do: none yet, or too old.
+  # Update the package lists only if the installation fails because they are missing or outdated.
   if ! apt-get install "${options[@]}" "$@" </dev/null >"$log" 2>&1 &&
     ! { apt-get update -qq && apt-get install "${options[@]}" "$@"; } </dev/null >"$log" 2>&1; then
     cat "$log" >&2
@@ -75,7 +75,7 @@ apt_install() {
   rm -f "$log"
 }
 
-# The environment is usable: its interpreter runs, is new enough, and its scripts point at this very place.
+# Check that the environment's interpreter runs and is new enough, and that its scripts point to this directory.
 venv_is_sound() {
   "$venv/bin/python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null &&
     [[ $(head -n 1 "$venv/bin/pip" 2>/dev/null) == "#!$PWD/$venv/bin/"* ]]
@@ -90,7 +90,7 @@ make_venv() {
     "$python" -m venv --clear "$venv"
   fi
   say "installing $lock into $venv"
-  # Wheels only: nothing is compiled or executed while installing. Hashes decide, whichever index or folder answers.
+  # Wheels only, so nothing is compiled or executed during installation. Hashes are verified for any package source.
   PIP_USER=0 PIP_REQUIRE_VIRTUALENV=0 "$venv/bin/python" -m pip install -qq --disable-pip-version-check --no-input \
     --require-hashes --only-binary :all: -r "$lock" || fail "pip could not install $lock; see its output above"
   sha256sum "$lock" >"$venv/.installed"
@@ -111,10 +111,10 @@ if ! venv_is_sound || [[ $(sha256sum "$lock") != "$(cat "$venv/.installed" 2>/de
   make_venv
 fi
 
-# pip's would log in without our host keys where a command for nodes comes without a task.
+# Replace the stock fab, which ignores our pinned host keys for a remote command without a task.
 { echo "#!$PWD/$venv/bin/python"; cat setup/fab.py; } >"$venv/bin/fab"
 
-# fab and inv never write bytecode, so that each start would compile the whole tree again.
+# fab and inv never write bytecode, so without this step every start would compile the whole tree.
 sources=()
 for source in fabfile parsers pvefleet lab tasks.py; do
   [[ ! -e $source ]] || sources+=("$source")

@@ -1,4 +1,4 @@
-"""A cluster as one of its nodes can change it by itself: it knows the others from its own files, and asks none."""
+"""The fleet of a node that makes a change by itself: it knows the other nodes from corosync.conf but contacts none."""
 
 from __future__ import annotations
 
@@ -14,30 +14,30 @@ from pvefleet.fleet.skipped_node import SkippedNode
 
 
 def acting_alone(environment: Environment, node: Node, *, named: bool) -> Fleet:
-    """Return the fleet of *node* and of those that its corosync.conf lists.
+    """Return a fleet of *node* and the other nodes in its corosync.conf.
 
-    What a procedure wants of those is not met, as where nobody reaches them. *named* says whether the command is about
-    this node alone, or about the cluster.
+    The other nodes count as unreachable, so a gate that depends on them is not met. The target is *node* alone if
+    *named* is true, otherwise the whole cluster.
     """
-    own = own_cluster(node)
-    cluster, entries = own.name, sorted(own.nodes, key=lambda entry: entry.name != node.name)
-    ways = {entry.name: _not_asked(entry.name, node.name) for entry in entries[1:]} | {node.name: node}
+    local_cluster = own_cluster(node)
+    cluster, entries = local_cluster.name, sorted(local_cluster.nodes, key=lambda entry: entry.name != node.name)
+    connections = {entry.name: _not_asked(entry.name, node.name) for entry in entries[1:]} | {node.name: node}
 
-    def ways_to(some: Sequence[NodeEntry]) -> tuple[Node, ...]:
-        return tuple(ways[entry.name] for entry in some)
+    def open_nodes(selected: Sequence[NodeEntry]) -> tuple[Node, ...]:
+        return tuple(connections[entry.name] for entry in selected)
 
     return Fleet(
         environment,
         cluster,
         targets=tuple(entries[:1] if named else entries),
         entries=tuple(entries),
-        nodes=ways_to(entries),
+        nodes=open_nodes(entries),
         policy=Policy(),
         named=named,
-        _open=ways_to,
+        _open=open_nodes,
     )
 
 
 def _not_asked(name: str, by: str) -> Node:
-    why = f"{name} was not contacted: this command only uses the local node, {by}"
-    return SkippedNode(name, Unreachable(name, why, reason=UnreachableReason.NOT_TRIED))
+    message = f"{name} was not contacted: this command only uses the local node, {by}"
+    return SkippedNode(name, Unreachable(name, message, reason=UnreachableReason.NOT_TRIED))

@@ -1,4 +1,4 @@
-"""Changes: plan, consent, run. What every task that returns a procedure goes through."""
+"""Plan, confirm and run a change. Every task that returns a procedure goes through this module."""
 
 from __future__ import annotations
 
@@ -37,11 +37,11 @@ from pvefleet.views.run import accept_flags, print_impact, print_refused_plan, r
 
 @dataclass(frozen=True, slots=True)
 class ChangeOptions:
-    """What the common flags of a change say.
+    """The common options of a change.
 
     Attributes:
-        unattended: ask nothing, show nothing, and wait where it cannot be now.
-        one_of_several: is it one of the changes that ``accept`` is for? Then it takes what is about it.
+        unattended: never prompt, and show neither plan nor progress. ``change_unattended`` also retries.
+        one_of_several: ``accept`` covers several changes, so use only the entries that apply to this change.
         asks_to_apply: the task only plans unless ``--apply`` is given.
         quiet: print neither the plan nor the progress. For callers of the Python API, which have no command line.
     """
@@ -59,9 +59,10 @@ class ChangeOptions:
 
 @dataclass(frozen=True, slots=True)
 class Informed:
-    """A procedure whose options were made from a look that serves its plan as well.
+    """A procedure with the facts from which its options were derived, so that planning needs no second poll.
 
-    That was made just now, at all that the procedure reads; its facts are of those nodes alone that it is about.
+    The facts must be fresh and include all sections that the procedure reads. They cover only the nodes that it
+    involves.
     """
 
     procedure: Procedure[Any]
@@ -83,50 +84,50 @@ def site_of(
     procedure: Procedure[Any] | None = None,
     monitor: LivenessMonitor | None = None,
 ) -> RunContext:
-    """Return what the engine is handed; *tell* gets every event.
+    """Return the engine's context for *fleet*. *tell* receives every event.
 
-    On nodes that the *procedure* takes for lost a login is tried only where evidence is asked for, and does not prove
-    them down without it. *monitor* is who looks for those already.
+    A login to a node that *procedure* presumes down is only tried when evidence is requested and the other evidence
+    does not confirm that the node is down. *monitor* is a liveness monitor that is already watching those nodes.
     """
-    words: Mapping[str, OperatorStatement] = procedure.operator_statements if procedure else {}
-    parting: Sequence[str] = procedure.departing_nodes if procedure else ()
-    server = procedure.qnetd_address if procedure else ""
-    lost: Sequence[str] = procedure.presumed_down if procedure else ()
-    there = asked = quiet = fleet
-    looking = monitor or LivenessMonitor(fleet, lost)
+    statements: Mapping[str, OperatorStatement] = procedure.operator_statements if procedure else {}
+    departing: Sequence[str] = procedure.departing_nodes if procedure else ()
+    qnetd_address = procedure.qnetd_address if procedure else ""
+    presumed_down: Sequence[str] = procedure.presumed_down if procedure else ()
+    members = expected_up = responsive = fleet
+    liveness = monitor or LivenessMonitor(fleet, presumed_down)
 
-    def look(reads: Reads) -> ClusterFacts:
-        nonlocal there, asked, quiet
-        proving = Section.EVIDENCE in reads
-        if proving and lost:
-            looking.begin([entry for entry in fleet.entries if entry.name in lost])
-        spared = without_login(asked, lost) if proving else quiet
-        facts = observe(spared, reads, looking, words, server)
-        if proving and spared is not asked and not expected.absent_proven(facts, names=lost).met:
-            facts = observe(asked, reads, looking, words, server)
+    def collect_facts(reads: Reads) -> ClusterFacts:
+        nonlocal members, expected_up, responsive
+        needs_evidence = Section.EVIDENCE in reads
+        if needs_evidence and presumed_down:
+            liveness.begin([entry for entry in fleet.entries if entry.name in presumed_down])
+        polled = without_login(expected_up, presumed_down) if needs_evidence else responsive
+        facts = observe(polled, reads, liveness, statements, qnetd_address)
+        if needs_evidence and polled is not expected_up and not expected.absent_proven(facts, names=presumed_down).met:
+            facts = observe(expected_up, reads, liveness, statements, qnetd_address)
         if procedure and procedure.members_alone:
             facts = without_newcomers(facts)
-            there = among(fleet, facts)
-        asked = without_gone(there, parting, facts)
-        quiet = without_silent(asked, lost, facts)
+            members = among(fleet, facts)
+        expected_up = without_gone(members, departing, facts)
+        responsive = without_silent(expected_up, presumed_down, facts)
         return facts
 
-    def told(event: RunEvent) -> None:
+    def on_event(event: RunEvent) -> None:
         if event.event == "begun":
-            looking.stay()
+            liveness.stay()
         elif event.event == "ended":
-            looking.stop()
+            liveness.stop()
         tell(event)
 
     return RunContext(
         cluster=fleet.cluster,
         nodes={node.name: node for node in fleet.nodes},
-        observe=look,
+        observe=collect_facts,
         on_nodes=lambda work, nodes, seconds: fleet.fan_out(work, nodes=nodes, seconds=seconds),
         time=fleet.environment,
         folder=fleet.environment.state_folder() / "runs",
         owner=f"{fleet.environment.user()}@{fleet.environment.hostname()}",
-        tell=told,
+        tell=on_event,
         typed=Typed(fleet.environment, procedure.secret_files if procedure else {}),
         poll_seconds=fleet.policy.poll_seconds,
     )
@@ -135,7 +136,7 @@ def site_of(
 def change(
     fleet: Fleet, wanted: Procedure[Any] | Informed | Monitored, options: ChangeOptions
 ) -> PlanReport | RunReport:
-    """Plan what is wanted, ask for consent, run it, and return its report; the plan where nothing is to be done."""
+    """Plan the change, obtain consent, run it and return the run's report. Return the plan if nothing is run."""
     procedure = wanted.procedure if isinstance(wanted, Informed | Monitored) else wanted
     informed = wanted if isinstance(wanted, Informed) else None
     monitor = wanted.monitor if isinstance(wanted, Monitored) else None
@@ -150,20 +151,20 @@ def _change_now(
     informed: Informed | None,
     monitor: LivenessMonitor | None,
 ) -> PlanReport | RunReport:
-    with progress(as_json=options.as_json, quiet=options.unattended or options.quiet) as tell:
-        site = site_of(fleet, tell, procedure=procedure, monitor=monitor)
-        looks = Looks(site)
+    with progress(as_json=options.as_json, quiet=options.unattended or options.quiet) as on_event:
+        context = site_of(fleet, on_event, procedure=procedure, monitor=monitor)
+        polls = Looks(context)
         if informed:
-            look = informed.look
-            facts = looks.keep(look.facts, look.sections, look.began, look.ended)
+            poll = informed.look
+            facts = polls.keep(poll.facts, poll.sections, poll.began, poll.ended)
         else:
-            facts = looks.new(procedure.reads)
+            facts = polls.new(procedure.reads)
         if options.unattended:
             require_known(facts)
         accepts = read_accepts(options.accept)
         if options.one_of_several:
             accepts = planning.about(procedure, facts, accepts)
-        planned = planning.plan_calmly(procedure, facts, accepts, looks)
+        planned = planning.plan_calmly(procedure, facts, accepts, polls)
         if options.plan:
             if options.quiet or planned.report.refusals or not planned.report.steps:
                 return planned.report
@@ -171,33 +172,33 @@ def _change_now(
         if planned.report.refusals:
             raise _refuse(planned.report, options)
         if options.unattended:
-            tell_once(site.folder.parent / "told", procedure, planned.report)
+            tell_once(context.folder.parent / "told", procedure, planned.report)
         if not planned.report.steps:
             return planned.report
         confirmed = ""
         if not options.unattended or planned.report.confirmation:
             confirmed = _ask(planned, options, fleet.environment)
-            ask_now(site, planned.lanes)
-        ended = runs.start(planned, site, new_run(fleet), confirmed=confirmed, looks=looks)
-        return replace(ended, findings=planned.report.findings)
+            ask_now(context, planned.lanes)
+        run_report = runs.start(planned, context, new_run(fleet), confirmed=confirmed, looks=polls)
+        return replace(run_report, findings=planned.report.findings)
 
 
 def _doing_it(typed: Sequence[str], *, asks_to_apply: bool) -> str:
-    """Return the command line that does what the one that was typed only plans."""
-    words = [word for word in typed[1:] if word not in ("--plan", "--dry-run")]
-    only_plans = asks_to_apply or len(words) == len(typed) - 1
-    asked = ["--apply"] if only_plans and "--apply" not in words else []
-    return f"{program_name(typed[0])} {shlex.join([*words, *asked])}"
+    """Return the command line that runs the change that the command line *typed* only plans."""
+    tokens = [token for token in typed[1:] if token not in ("--plan", "--dry-run")]
+    only_plans = asks_to_apply or len(tokens) == len(typed) - 1
+    apply_option = ["--apply"] if only_plans and "--apply" not in tokens else []
+    return f"{program_name(typed[0])} {shlex.join([*tokens, *apply_option])}"
 
 
 def new_run(fleet: Fleet) -> str:
-    """Return a name for a new run that sorts by time: ``20261125-021304-7f3a``."""
+    """Return a new run ID that sorts by time, such as ``20261125-021304-7f3a``."""
     stamp = fleet.environment.timestamp().translate(str.maketrans("T", "-", ":-Z"))
     return f"{stamp}-{fleet.environment.nonce()[:4]}"
 
 
 def _refuse(report: PlanReport, options: ChangeOptions) -> Refused:
-    """Show the findings of a refused plan, and return the error. With ``--json`` the error itself has the reason."""
+    """Show the findings of a refused plan and return the error. If they are not shown, the error has the reason."""
     shows_plan = not (options.as_json or options.quiet)
     if shows_plan:
         present_plan(report, lambda _report: print_refused_plan)

@@ -1,7 +1,8 @@
-"""What an operator types after a task, put so that Invoke takes it: ``cluster.join pve04 pve05``.
+"""Rewrite a command line such as ``cluster.join pve04 pve05`` into a form that Invoke accepts.
 
-Invoke gives an argument one word, and one that may be left out none; it takes ``--help`` for a word that is missing. So
-each word is put behind the option that it stands for, before Invoke reads them.
+Invoke assigns exactly one token to a required argument and none to an optional one, and it treats ``--help`` as the
+value of a missing argument. Each positional token is therefore converted to the corresponding option before Invoke
+parses it.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ HOSTS = "H"
 
 HELP = "help"
 SHORT_NAMES = {"status": "cluster.status"}
-"""Further names of tasks. They are only recognized at the start of a command line."""
+"""Short names of tasks. They are only recognized at the start of a command line."""
 
 _DOCUMENTED = frozenset({HOSTS, "i", "t", "alone", "debug", "help", "list", "version", "prompt-for-passphrase"})
 
@@ -33,12 +34,12 @@ def is_documented(core_option: Argument) -> bool:
 
 
 class TypedTask:
-    """A task on a command line, and what stands behind it; without a name, what stands before the first task.
+    """A task on a command line with the tokens that follow it. With an empty name: the tokens before the first task.
 
     Attributes:
-        words: what is no option and belongs to none, in order.
-        given: the options that have a value, by name.
-        waits: the option whose value comes next, or None.
+        words: the positional tokens, in order.
+        given: the values of the options, by option name.
+        waits: the option whose value is the next token, or None.
         has_unknown_option: whether an option was typed that neither the task nor the program has.
     """
 
@@ -47,17 +48,17 @@ class TypedTask:
         self.words: list[str] = []
         self.given: dict[str, str] = {}
         self.waits: Argument | None = None
-        # The arguments of a task that is not ours can be asked for only once: they are left to Invoke.
+        # A plain Invoke task returns its arguments only once, so they are left to Invoke.
         self.task = task if isinstance(task, TaskDefinition) else None
-        own = self.task.get_arguments() if self.task else []
-        self.places = [one for one in own if one.positional]
-        self.options = {to_flag(name): one for one in (*core, *own) for name in one.names}
+        task_arguments = self.task.get_arguments() if self.task else []
+        self.places = [argument for argument in task_arguments if argument.positional]
+        self.options = {to_flag(name): argument for argument in (*core, *task_arguments) for name in argument.names}
         self._rest: list[str] = []
         self._in_place_of_a_word = False
         self.has_unknown_option = False
 
     def take(self, token: str) -> None:
-        """Take what is typed next."""
+        """Consume the next token."""
         if self.waits is not None:
             self.given[str(self.waits.name)] = token
             self.waits = None
@@ -85,54 +86,56 @@ class TypedTask:
 
     @property
     def free(self) -> list[Argument]:
-        """The arguments that words can stand for: those that no option gives."""
+        """The positional arguments that were not given as options."""
         by_hosts = self.task and self.task.names_node and HOSTS in self.given
         given = {*self.given, NODE_ARGUMENT} if by_hosts else self.given
-        return [one for one in self.places if one.name not in given]
+        return [argument for argument in self.places if argument.name not in given]
 
     @property
     def next_place(self) -> Argument | None:
-        """The argument that the next word is for."""
-        free = self.free
-        several = bool(free) and self._several(free[-1])
-        return free[min(len(self.words), len(free) - 1)] if several or len(self.words) < len(free) else None
+        """The argument that receives the next positional token, or None."""
+        unfilled = self.free
+        variadic = bool(unfilled) and self._several(unfilled[-1])
+        return (
+            unfilled[min(len(self.words), len(unfilled) - 1)] if variadic or len(self.words) < len(unfilled) else None
+        )
 
     def _several(self, place: Argument) -> bool:
-        """Does it take all words that are left? So do nodes that a task is about."""
+        """Check whether *place* takes all remaining tokens, which is true of a final list of target nodes."""
         names_node = self.task is not None and self.task.names_node and place.name == NODE_ARGUMENT
         return names_node and place is self.places[-1]
 
     @property
     def needs_word(self) -> bool:
-        """Is the next word its own, whatever it says? Then it is no further task."""
-        return len(self.words) < sum(one.value is None for one in self.free)
+        """Whether a required argument is missing, so that the next token is its value even if it names a task."""
+        return len(self.words) < sum(argument.value is None for argument in self.free)
 
     def placed(self) -> list[str]:
-        """Return it as Invoke takes it.
+        """Return the task's tokens in the form that Invoke accepts.
 
         Raises:
-            UsageError: an option and a word say different things.
+            UsageError: an argument is given both by position and as an option, with different values.
         """
         if self.task is None:
             return [self.name, *self._rest] if self.name else self._rest
         options = []
-        words = list(self.words)
-        for place in self.places if len(words) >= len(self.places) else self.free:
-            if not words:
+        values = list(self.words)
+        for argument in self.places if len(values) >= len(self.places) else self.free:
+            if not values:
                 break
-            name = str(place.name)
-            several = len(words) if self._several(place) else 1
-            word, words = ",".join(words[:several]), words[several:]
+            name = str(argument.name)
+            count = len(values) if self._several(argument) else 1
+            value, values = ",".join(values[:count]), values[count:]
             if name not in self.given:
-                options += [to_flag(place.names[0]), word]
-            elif set(word.split(",")) != set(self.given[name].split(",")):
-                conflict = f"the argument {word} conflicts with --{place.names[0]} {self.given[name]}"
+                options += [to_flag(argument.names[0]), value]
+            elif set(value.split(",")) != set(self.given[name].split(",")):
+                conflict = f"the argument {value} conflicts with --{argument.names[0]} {self.given[name]}"
                 raise UsageError(f"{self.name}: {conflict}", hint="give either the argument or the option")
         if self._in_place_of_a_word:
-            missing = [one for one in self.free[len(self.words) :] if one.value is None]
-            options += [token for one in missing for token in (to_flag(one.names[0]), "?")]
-        # What is left over is for Invoke to refuse, after an option that there is not.
-        return [self.name, *options, *self._rest, *words]
+            missing = [required for required in self.free[len(self.words) :] if required.value is None]
+            options += [token for required in missing for token in (to_flag(required.names[0]), "?")]
+        # Surplus tokens come last, so that Invoke reports an unknown option before it rejects them.
+        return [self.name, *options, *self._rest, *values]
 
 
 def with_task_first(tokens: Sequence[str], tasks: Collection, core: Sequence[Argument]) -> list[str]:
@@ -140,10 +143,14 @@ def with_task_first(tokens: Sequence[str], tasks: Collection, core: Sequence[Arg
 
     Tokens that name no task are returned unchanged.
     """
-    readings = [(TypedTask(name, tasks[name], core), options, rest) for name, options, rest in _readings(tokens, tasks)]
-    possible = [reading for reading in readings if _are_options(reading[1], reading[0])]
-    # The value of an option may look like a command. A task that has all the options before it is the better reading.
-    possible.sort(key=lambda reading: reading[0].has_unknown_option)
+    interpretations = [
+        (TypedTask(name, tasks[name], core), options, rest) for name, options, rest in _readings(tokens, tasks)
+    ]
+    possible = [
+        interpretation for interpretation in interpretations if _are_options(interpretation[1], interpretation[0])
+    ]
+    # An option's value may look like a command. Prefer the task that has all the options that precede it.
+    possible.sort(key=lambda interpretation: interpretation[0].has_unknown_option)
     if not possible:
         return list(tokens)
     typed, options, rest = possible[0]
@@ -151,15 +158,15 @@ def with_task_first(tokens: Sequence[str], tasks: Collection, core: Sequence[Arg
 
 
 def _readings(tokens: Sequence[str], tasks: Collection) -> Iterator[tuple[str, list[str], Sequence[str]]]:
-    """Yield each task that one or two of the *tokens* name, with the other tokens before it and those after it."""
+    """Yield each task that one or two of the *tokens* name, with the other tokens before and after the name."""
     names = tasks.task_names
     for index, token in enumerate(tokens):
         before, after = list(tokens[:index]), tokens[index + 1 :]
         if (name := token if token in names else SHORT_NAMES.get(token, token)) in names:
             yield name, before, after
-        for at, noun in enumerate(before):
+        for position, noun in enumerate(before):
             if (name := f"{noun}.{token}") in names:
-                yield name, before[:at] + before[at + 1 :], after
+                yield name, before[:position] + before[position + 1 :], after
 
 
 def _are_options(tokens: Sequence[str], typed: TypedTask) -> bool:
@@ -172,34 +179,36 @@ def _are_options(tokens: Sequence[str], typed: TypedTask) -> bool:
 
 
 def typed_tasks(tokens: Sequence[str], tasks: Collection, core: Sequence[Argument], hosts: str = "") -> list[TypedTask]:
-    """Return what stands before the first task, and each task with what stands behind it.
+    """Split a command line into the part before the first task and one part for each task.
 
     Args:
-        core: the program's own options, which may stand behind a task, too.
-        hosts: what ``-H`` said before them.
+        core: the program's own options, which may also follow a task.
+        hosts: the value of a ``-H`` that precedes *tokens*.
     """
     names = tasks.task_names
-    found = [TypedTask("", None, core)]
+    parts = [TypedTask("", None, core)]
     for token in with_task_first(tokens, tasks, core):
-        last = found[-1]
+        last = parts[-1]
         if last.waits is None and token in names and not last.needs_word:
-            found.append(TypedTask(token, tasks[token], core))
+            parts.append(TypedTask(token, tasks[token], core))
             if hosts:
-                found[-1].given[HOSTS] = hosts
+                parts[-1].given[HOSTS] = hosts
         else:
             last.take(token)
-    return found
+    return parts
 
 
 def placed(tokens: Sequence[str], tasks: Collection, core: Sequence[Argument], hosts: str = "") -> list[str]:
-    """Return a command line as Invoke takes it; see :func:`typed_tasks`."""
-    return [token for one in typed_tasks(tokens, tasks, core, hosts) for token in one.placed()]
+    """Return the command line in the form that Invoke accepts; see :func:`typed_tasks`."""
+    return [token for part in typed_tasks(tokens, tasks, core, hosts) for token in part.placed()]
 
 
 def parser_for(tokens: Sequence[str], tasks: Collection, core: ParserContext | None = None) -> Parser:
-    """Return a parser that knows the tasks in *tokens* alone: Invoke's own copies the options of all, at each start."""
-    typed = " ".join(tokens)
+    """Return a parser for only the tasks named in *tokens*. Invoke's parser would copy the options of every task."""
+    line = " ".join(tokens)
     named = {
-        name: aliases for name, aliases in tasks.task_names.items() if any(one in typed for one in (name, *aliases))
+        name: aliases
+        for name, aliases in tasks.task_names.items()
+        if any(spelling in line for spelling in (name, *aliases))
     }
     return Parser([ParserContext(name, aliases, tasks[name].get_arguments()) for name, aliases in named.items()], core)

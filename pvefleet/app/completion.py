@@ -1,4 +1,4 @@
-"""What may stand where a command line ends, for a shell that completes it. No node is asked."""
+"""Compute shell completions for a partial command line. No node is contacted."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from pvefleet.fleet.environment import Environment, current
 
 _NODES = (HOSTS, "node", "lost", "to", "target", "off")
 _FOLDER = ("cluster.backup", "to")
-"""The one option of these names that is no node."""
+"""The only option with one of those names whose value is a directory, not a node."""
 _CHOICES = {
     "action": ("cycle", "off", "on", "status"),
     "shell": ("bash", "fish", "zsh"),
@@ -28,13 +28,13 @@ _CHOICES = {
 
 @dataclass(frozen=True, slots=True)
 class Candidates:
-    """What a command line may go on with."""
+    """The possible completions of the last word."""
 
     names: tuple[str, ...]
 
 
 def answer(line: str, tasks: Collection, core: Sequence[Argument]) -> None:
-    """Print what a shell has asked for, a candidate a line."""
+    """Print the completions of *line* for the shell, one per line."""
     from pvefleet.app.registry import view_of
     from pvefleet.views.output import Output
     from pvefleet.views.present import present
@@ -43,30 +43,30 @@ def answer(line: str, tasks: Collection, core: Sequence[Argument]) -> None:
 
 
 def candidates(line: str, tasks: Collection, core: Sequence[Argument], environment: Environment) -> list[str]:
-    """Return the words that the last one of *line* may become; none where it may be a file, or anything."""
+    """Return the completions of the last word of *line*. Return none if the word is a file name or free text."""
     _, *before, word = _words(line)
     if "--" in before:
         return []
     before = before[1:] if before[:1] == [HELP] else before
     last = typed_tasks(before, tasks, core)[-1]
     flag, equals, value = word.partition("=")
-    found: Iterable[str]
+    choices: Iterable[str]
     if last.waits:
-        found = _values(last, last.waits, word, environment)
+        choices = _values(last, last.waits, word, environment)
     elif equals and flag in last.options:
-        found = (f"{flag}={one}" for one in _values(last, last.options[flag], value, environment))
+        choices = (f"{flag}={candidate}" for candidate in _values(last, last.options[flag], value, environment))
     elif word.startswith("-"):
         hidden = [option for option in core if not is_documented(option)]
-        found = (name for name, option in last.options.items() if option not in hidden)
+        choices = (name for name, option in last.options.items() if option not in hidden)
     elif not last.name:
-        found = _command_words(before, word, tasks)
+        choices = _command_words(before, word, tasks)
     else:
-        place = last.next_place
-        found = _values(last, place, word, environment) if place else ()
-        found = [one for one in found if one.startswith(word)]
-        if not found and not last.needs_word:
-            found = tasks.task_names
-    return sorted(one for one in found if one.startswith(word))
+        argument = last.next_place
+        choices = _values(last, argument, word, environment) if argument else ()
+        choices = [candidate for candidate in choices if candidate.startswith(word)]
+        if not choices and not last.needs_word:
+            choices = tasks.task_names
+    return sorted(candidate for candidate in choices if candidate.startswith(word))
 
 
 def _command_words(before: Sequence[str], word: str, tasks: Collection) -> Iterable[str]:
@@ -77,7 +77,7 @@ def _command_words(before: Sequence[str], word: str, tasks: Collection) -> Itera
 
 
 def _words(line: str) -> list[str]:
-    """Return the program and its words; the last one may be empty, and stand in quotes that are still open."""
+    """Split *line* into words. The last word may be empty or have an unclosed quote."""
     for quote in ("", "'", '"'):
         with suppress(ValueError):
             words = shlex.split(line + quote)
@@ -86,18 +86,18 @@ def _words(line: str) -> list[str]:
 
 
 def _values(typed: TypedTask, argument: Argument, text: str, environment: Environment) -> list[str]:
-    """Return what *argument* can be, where *text* is how it begins: names with commas between them, too."""
+    """Return the values of *argument* for the prefix *text*, which may be a comma-separated list of names."""
     name = str(argument.name)
     if name in _CHOICES:
         return list(_CHOICES[name])
     if name == "output" and typed.task:
         return list(typed.task.outputs)
-    begun, comma, _ = text.rpartition(",")
+    head, comma, _ = text.rpartition(",")
     known: list[str] = []
     with suppress(PvefleetError):
         known = _names(typed, name, environment)
-    there = (*begun.split(","), *typed.words)
-    return [f"{begun}{comma}{one}" for one in known if one not in there]
+    used = (*head.split(","), *typed.words)
+    return [f"{head}{comma}{value}" for value in known if value not in used]
 
 
 def _names(typed: TypedTask, name: str, environment: Environment) -> list[str]:
@@ -118,21 +118,27 @@ def _names(typed: TypedTask, name: str, environment: Environment) -> list[str]:
     if name == "off":
         return [f"{node}=" for node in nodes]
     if name in _NODES:
-        several = name == HOSTS or (typed.task and typed.task.names_node)
-        return nodes + [f"@{group}" for group, _ in inventory.groups if several]
-    every = {cluster.name for cluster in inventory.clusters}
+        accepts_groups = name == HOSTS or (typed.task and typed.task.names_node)
+        return nodes + [f"@{group}" for group, _ in inventory.groups if accepts_groups]
+    all_clusters = {cluster.name for cluster in inventory.clusters}
     if typed.name == "cluster.create":
-        return list(every)
+        return list(all_clusters)
     hosts = typed.given.get(HOSTS)
-    meant = {node.cluster for node in select(inventory, hosts.split(","))} if hosts else set()
-    known = known_names(environment, meant or {one.name for one in inventory.clusters if one.default} or every)
+    selected = {node.cluster for node in select(inventory, hosts.split(","))} if hosts else set()
+    known = known_names(
+        environment, selected or {cluster.name for cluster in inventory.clusters if cluster.default} or all_clusters
+    )
     if name == "run":
         return known.runs
     if name == "name":
         guest = typed.words[0] if typed.words else ""
-        number = next((vmid for vmid, called in known.guests.items() if called == guest), guest)
-        some = known.snapshots
-        return some[number] if number in some else sorted({one for names in some.values() for one in names})
+        guest_id = next((vmid for vmid, guest_name in known.guests.items() if guest_name == guest), guest)
+        snapshots = known.snapshots
+        return (
+            snapshots[guest_id]
+            if guest_id in snapshots
+            else sorted({snapshot for names in snapshots.values() for snapshot in names})
+        )
     guests = [*known.guests, *filter(None, known.guests.values())]
     groups = ["@all", "@running", "@stopped", *(f"@node-{node}" for node in nodes), *known.groups]
     return guests + (groups if name == "guests" else [])

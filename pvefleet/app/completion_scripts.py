@@ -1,6 +1,6 @@
-"""What a shell reads to complete our commands: it asks the program itself, with the line up to the cursor.
+"""Shell completion scripts. Each script calls the program with the command line up to the cursor.
 
-It does for any ``fab`` and ``inv``: in another project's folder Invoke answers.
+The scripts work for any ``fab`` or ``inv``: in another project's directory, Invoke provides the completions.
 """
 
 from __future__ import annotations
@@ -63,11 +63,11 @@ _SCRIPTS = {"bash": _BASH, "fish": _FISH, "zsh": _ZSH}
 
 @dataclass(frozen=True, slots=True)
 class CompletionReport:
-    """What a shell has to read, so that it completes our commands.
+    """A shell completion script.
 
     Attributes:
-        shell: which one.
-        script: the lines.
+        shell: the name of the shell.
+        script: the lines of the script.
         exit_code: 0.
     """
 
@@ -77,7 +77,7 @@ class CompletionReport:
 
 
 def completion_for(shell: str) -> CompletionReport:
-    """Return what *shell* has to read."""
+    """Return the completion script for *shell*."""
     if shell not in _SCRIPTS:
         raise UsageError(f"unsupported shell {shell!r}", hint=f"supported shells: {', '.join(_SCRIPTS)}")
     comment, *lines = _SCRIPTS[shell].splitlines()

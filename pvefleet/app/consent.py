@@ -1,7 +1,7 @@
-"""Consent to a plan: a flag, an answer on a terminal, or a refusal.
+"""Obtain consent to a plan from an option or a prompt, or refuse the change.
 
-``--yes`` and ``--confirm`` are given by whoever does not look at the plan: a timer whose output goes nowhere may do so.
-Whoever is asked has it on the same terminal; where that is gone, so is the answer, and nothing is done.
+``--yes`` and ``--confirm`` do not require that the plan can be shown, so a timer whose output is discarded can use
+them. A prompt uses the same terminal as the plan. If that terminal is gone, no answer arrives and nothing is changed.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ _ATTEMPTS = 3
 
 @dataclass(frozen=True, slots=True)
 class Typed:
-    """Gives what was typed, by its name: on the terminal, as a line of standard input, or into one of *files*."""
+    """Supplies secrets by name, from one of *files*, a terminal prompt, or a line of standard input."""
 
     environment: Environment
     files: Mapping[str, str] = field(default_factory=dict)
     _known: dict[str, bytes] = field(default_factory=dict, repr=False)
 
     def __call__(self, name: str) -> bytes:
-        """Return what is typed for *name*, with the end of its line; raise Refused where there is nothing."""
+        """Return the secret *name*, including its line ending. Raise Refused if it is missing."""
         if name not in self._known and name in self.files:
             try:
                 self._known[name] = Path(self.files[name]).read_bytes()
@@ -53,15 +53,15 @@ class Typed:
 
 
 def ask_now(site: RunContext, lanes: Sequence[Lane]) -> None:
-    """Ask for all that the commands of *lanes* need: nobody is asked in the middle of a change."""
+    """Ask for all secrets that the commands of *lanes* need, so that no prompt appears during the run."""
     for name in dict.fromkeys(
-        one.stdin_prompt for lane in lanes for step in lane.steps for one in step.act if one.stdin_prompt
+        command.stdin_prompt for lane in lanes for step in lane.steps for command in step.act if command.stdin_prompt
     ):
         site.typed(name)
 
 
 def read_accepts(values: Sequence[str]) -> tuple[Accept, ...]:
-    """Return what the values of ``--accept`` say; raise UsageError for one that lacks something."""
+    """Parse the values of ``--accept``. Raise UsageError for an incomplete value or an unknown code."""
     return tuple(_read(value) for value in values)
 
 
@@ -84,7 +84,7 @@ def _read(value: str) -> Accept:
 
 
 def consent(question: str, *, yes: bool, environment: Environment) -> None:
-    """Return where the operator agrees to a plain question that names what is going to change; else raise Refused."""
+    """Raise Refused unless the operator agrees. *question* is a y/N question that names the change."""
     if yes:
         return
     if not environment.interactive:
@@ -102,12 +102,12 @@ def agree_to(
     report: PlanReport, *, yes: bool, confirm: str, environment: Environment, alternatives: Sequence[str] = ()
 ) -> str:
     """Return the plan's confirmation text, if it has one, once the operator agrees. ``--yes`` never replaces it."""
-    wanted = report.confirmation
-    what = f"{report.summary} ({report.cluster})"
-    if not wanted:
-        consent(f"{what[:1].upper()}{what[1:]}?", yes=yes, environment=environment)
+    confirmation = report.confirmation
+    purpose = f"{report.summary} ({report.cluster})"
+    if not confirmation:
+        consent(f"{purpose[:1].upper()}{purpose[1:]}?", yes=yes, environment=environment)
         return ""
-    return typed_text(wanted, what, confirm=confirm, environment=environment, alternatives=alternatives)
+    return typed_text(confirmation, purpose, confirm=confirm, environment=environment, alternatives=alternatives)
 
 
 def typed_text(

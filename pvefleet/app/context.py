@@ -1,4 +1,4 @@
-"""The context of our tasks: Invoke's, with the fleet on it and its ways to run something on this machine shut."""
+"""The context of a task: Invoke's context with a fleet, and with local command execution disabled."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ from pvefleet.fleet.fleet import Fleet
 
 
 class FleetContext(Context):
-    """What the first argument of a task is. ``c.fleet`` is all there is to use."""
+    """The first argument of a task. Tasks reach the nodes only through ``c.fleet``."""
 
     fleet: Fleet
     as_json: bool
     commands: OwnCommands | None
-    """For a task that runs others; None under ``inv``."""
+    """Lets a task run other pvefleet commands. None under ``inv``."""
 
     def __init__(self, config: Config, fleet: Fleet, commands: OwnCommands | None = None) -> None:
         super().__init__(config)
         self._set(fleet=fleet, as_json=False, commands=commands)
 
     def run(self, *_args: Any, **_kwargs: Any) -> NoReturn:
-        """Refuse: on a workstation this would run a native command on the wrong machine."""
+        """Raise TypeError: on a workstation, this would run a native command on the wrong host."""
         raise TypeError("tasks run commands on nodes only: use c.fleet")
 
     sudo = run

@@ -1,6 +1,7 @@
-"""Our executor: one call per task whatever ``-H`` names, on strict connections of our own, or on the node we stand on.
+"""The executor: it calls each task once, however many nodes ``-H`` selects.
 
-Stock ``fab`` takes it from fabric.yaml. It is one of Invoke's, so that a node needs no SSH library for it.
+A task gets pvefleet's own connections, with strict host key checks, or runs on the local node. Stock ``fab`` finds this
+class through fabric.yaml. It extends Invoke's executor, not Fabric's, so that a node needs no SSH library.
 """
 
 from __future__ import annotations
@@ -33,23 +34,23 @@ from pvefleet.views.ending import earn
 
 
 class FleetCall(Call):
-    """A call of one of our tasks, with the fleet it is about."""
+    """A call of a pvefleet task, with the fleet that it acts on."""
 
     fleet: Fleet
     commands: OwnCommands
 
     def make_context(self, config: Any, **_more: Any) -> FleetContext:
-        """Return the task's context. Later versions of Invoke hand in more; we need none of it."""
+        """Return the task's context. The additional arguments of newer Invoke versions are not needed."""
         return FleetContext(config, self.fleet, self.commands)
 
 
 class FleetExecutor(Executor):
-    """Resolves ``-H`` through hosts.toml before anything connects, and sums up the exit codes."""
+    """Resolves ``-H`` through hosts.toml before any connection is made, and combines the exit codes."""
 
     core: Any
 
     def execute(self, *tasks: Any) -> dict[Task[Any], Any]:
-        """Run the tasks in order and end with the worst of their exit codes."""
+        """Run the tasks in order and exit with the worst of their exit codes."""
         try:
             results = self._execute(*tasks)
         except Exit as ended:
@@ -73,15 +74,15 @@ class FleetExecutor(Executor):
         return results
 
     def expand_calls(self, calls: list[Any]) -> list[Call]:
-        """Return one call per task. A task that is not ours may run here, but never with ``-H``."""
+        """Return one call per task. A plain Invoke task runs locally and does not accept ``-H``."""
         hosts = self.core[0].args.hosts.value
         if self.config.run.dry:
             raise UsageError("--dry is not supported", hint="to preview a change, use --plan or --dry-run")
         command = self.core.remainder
         if command and not any(isinstance(call.task, TaskDefinition) and call.task.as_login for call in calls):
-            typed = shlex.join(sys.argv[sys.argv.index("--") + 1 :]) if "--" in sys.argv else command
+            remote_command = shlex.join(sys.argv[sys.argv.index("--") + 1 :]) if "--" in sys.argv else command
             task = f"-H {hosts} cluster.exec" if hosts else "cluster.exec NODE"
-            raise UsageError("a command after -- requires cluster.exec", hint=f"{PROGRAM} {task} -- {typed}")
+            raise UsageError("a command after -- requires cluster.exec", hint=f"{PROGRAM} {task} -- {remote_command}")
         expanded = []
         for call in calls:
             check_typed({**call.kwargs, "hosts": hosts, "command": call.kwargs.get("command") or command})
@@ -90,36 +91,38 @@ class FleetExecutor(Executor):
                     raise UsageError(f"{call.task.name} runs locally and does not accept -H")
                 expanded.append(call)
                 continue
-            ours = call.clone(into=FleetCall)
-            ours.commands = self._commands()
+            fleet_call = call.clone(into=FleetCall)
+            fleet_call.commands = self._commands()
             call.task.check(call.kwargs)
             replay = next((name for name in ("replay", "offline") if call.task.reads and call.kwargs.get(name)), "")
             if call.task.targets is Targets.NONE:
                 if hosts:
                     raise UsageError(f"{call.task.path} does not act on nodes", hint="omit -H")
-                ours.fleet = without_nodes(current())
+                fleet_call.fleet = without_nodes(current())
             else:
-                words = call.kwargs[NODE_ARGUMENT] if call.task.names_node else ""
+                nodes = call.kwargs[NODE_ARGUMENT] if call.task.names_node else ""
                 if call.task.as_login and "command" in call.kwargs and not (command or call.kwargs["command"]):
-                    node, *typed = words.split(",")
-                    hint = f"{PROGRAM} {call.task.path} {node or 'NODE'} -- {' '.join(typed) or 'COMMAND'}"
+                    node, *remote_command = nodes.split(",")
+                    hint = f"{PROGRAM} {call.task.path} {node or 'NODE'} -- {' '.join(remote_command) or 'COMMAND'}"
                     raise UsageError("the command to run on the nodes must follow --", hint=hint)
-                if replay and (hosts or words):
+                if replay and (hosts or nodes):
                     message = f"cannot select nodes with --{replay}: the recording determines which nodes are shown"
-                    raise UsageError(message, hint=f"omit {'-H' if hosts else words}")
-                ours.fleet = (replay and from_files(current(), call.kwargs)) or self._fleet(call.task, hosts, words)
-            expanded.append(ours)
+                    raise UsageError(message, hint=f"omit {'-H' if hosts else nodes}")
+                fleet_call.fleet = (replay and from_files(current(), call.kwargs)) or self._fleet(
+                    call.task, hosts, nodes
+                )
+            expanded.append(fleet_call)
         return expanded
 
     def dedupe(self, calls: list[Call]) -> list[Call]:
-        """Keep every call: the same task twice is meant."""
+        """Keep every call: a task that is named twice runs twice."""
         return calls
 
     def _commands(self) -> OwnCommands:
-        """Return our commands, with the options of this command line that say how nodes are reached."""
-        given, on_node = self.core[0].args, self.config.get(LOCAL, False)
-        options = [f"--identity={typed_path(one).absolute()}" for one in given.identity.value or ()]
-        options += [f"--connect-timeout={seconds}"] if (seconds := given["connect-timeout"].value) else []
+        """Return the runner for child commands, with the connection options of this command line."""
+        arguments, on_node = self.core[0].args, self.config.get(LOCAL, False)
+        options = [f"--identity={typed_path(path).absolute()}" for path in arguments.identity.value or ()]
+        options += [f"--connect-timeout={seconds}"] if (seconds := arguments["connect-timeout"].value) else []
         return OwnCommands(self.collection, tuple(options), on_node=on_node)
 
     def _fleet(self, task: TaskDefinition, hosts: str | None, nodes: str) -> Fleet:
@@ -150,7 +153,7 @@ class FleetExecutor(Executor):
 
 
 def _asker(config: Any, environment: Environment) -> Callable[[Path], str | None]:
-    """Return what knows or asks for the passphrase of a private key."""
+    """Return a function that provides a private key's passphrase, from Fabric's settings or from a prompt."""
 
     def passphrase(path: Path) -> str | None:
         given = config.connect_kwargs.get("passphrase")

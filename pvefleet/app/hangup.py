@@ -1,4 +1,4 @@
-"""A terminal that closes is an interrupt: the journal says so, and the run can be resumed."""
+"""Treat a closed terminal as an interrupt, so that the journal records it and the run can be resumed."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ from typing import NoReturn
 
 @contextmanager
 def hangup_interrupts() -> Iterator[None]:
-    """Until the end of this, take SIGHUP as Ctrl-C. Under ``nohup`` it is ignored, and stays so."""
-    ours = threading.current_thread() is threading.main_thread() and signal.getsignal(signal.SIGHUP) == signal.SIG_DFL
-    if ours:
+    """Handle SIGHUP like Ctrl-C within this context. If SIGHUP is ignored, as under ``nohup``, it stays ignored."""
+    handle = threading.current_thread() is threading.main_thread() and signal.getsignal(signal.SIGHUP) == signal.SIG_DFL
+    if handle:
         signal.signal(signal.SIGHUP, _interrupt)
     try:
         yield
     finally:
-        if ours:
+        if handle:
             signal.signal(signal.SIGHUP, signal.SIG_DFL)
 
 
-def _interrupt(*_of: object) -> NoReturn:
-    # The kernel and the shell may both send one: the second must not interrupt the journal.
+def _interrupt(*_args: object) -> NoReturn:
+    # Both the kernel and the shell may send SIGHUP. The second signal must not interrupt the journal write.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     raise KeyboardInterrupt

@@ -1,6 +1,6 @@
-"""Names of guests, snapshots and runs that reports leave behind: a shell completes them without asking a node.
+"""A cache of the guest, snapshot and run names in earlier reports, for shell completion without contacting a node.
 
-There is a file for each cluster in the user's state folder. Where it cannot be read or written, it is done without.
+Each cluster has one file in the user's state directory. Errors in reading or writing the file are ignored.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from pvefleet.fleet.environment import Environment
 
 @dataclass(frozen=True, slots=True)
 class KnownNames:
-    """What is known of a cluster by name.
+    """The cached names of a cluster.
 
     Attributes:
-        guests: the name of each guest, by its number.
-        groups: selectors of guests by tag and by pool.
-        snapshots: those of each guest, by its number.
-        runs: the runs of changes.
+        guests: the name of each guest, by VMID.
+        groups: the guest selectors for tags and pools.
+        snapshots: the snapshot names of each guest, by VMID.
+        runs: the run IDs.
     """
 
     guests: dict[str, str] = field(default_factory=dict)
@@ -36,51 +36,51 @@ class KnownNames:
 
 
 def known_names(environment: Environment, clusters: Iterable[str]) -> KnownNames:
-    """Return what reports have left of these clusters, and the runs of which this machine has a copy."""
+    """Return the cached names of *clusters*, plus the IDs of the runs that have a local journal."""
     known = KnownNames()
     with suppress(OSError, PvefleetError):
         state = environment.state_folder()
-        for one in (_read(_file(state, cluster)) for cluster in clusters):
+        for cached in (_read(_file(state, cluster)) for cluster in clusters):
             known = KnownNames(
-                known.guests | one.guests,
-                known.groups + one.groups,
-                known.snapshots | one.snapshots,
-                known.runs + one.runs,
+                known.guests | cached.guests,
+                known.groups + cached.groups,
+                known.snapshots | cached.snapshots,
+                known.runs + cached.runs,
             )
         known.runs.extend(run.name for run in (state / "runs").iterdir() if run.name not in known.runs)
     return known
 
 
 def remember(environment: Environment, cluster: str, report: Any) -> None:
-    """Keep the names that are in a report."""
+    """Add the names in *report* to the cluster's cache."""
     with suppress(OSError, PvefleetError):
         file = _file(environment.state_folder(), cluster)
         before = _read(file)
-        now = learnt(before, report)
-        if now != before:
-            _write(file, json.dumps(asdict(now)))
+        updated = learnt(before, report)
+        if updated != before:
+            _write(file, json.dumps(asdict(updated)))
 
 
 def learnt(before: KnownNames, report: Any) -> KnownNames:
-    """Return what is known after *report*. A list of some guests alone says nothing of what there is besides."""
+    """Return *before* updated from *report*. A list of only some guests does not remove the other guests."""
     match kind_name(type(report)):
         case "StatusReport" if report.guests:
             return replace(before, guests=_guests(report))
         case "GuestListReport" if len(report.guests) == report.guests_total > 0:
-            tags = {f"@tag-{tag}" for one in report.guests for tag in one.tags or ()}
-            pools = {f"@pool-{one.pool}" for one in report.guests if one.pool}
+            tags = {f"@tag-{tag}" for guest in report.guests for tag in guest.tags or ()}
+            pools = {f"@pool-{guest.pool}" for guest in report.guests if guest.pool}
             return replace(before, guests=_guests(report), groups=sorted(tags | pools))
         case "SnapshotListReport":
             others = {} if len(report.guests) == report.guests_total else before.snapshots
-            listed = {str(one.vmid): [snapshot.name for snapshot in one.snapshots or ()] for one in report.guests}
+            listed = {str(guest.vmid): [snapshot.name for snapshot in guest.snapshots or ()] for guest in report.guests}
             return replace(before, snapshots=others | listed)
         case "RunListReport" if not report.all_unread:
-            return replace(before, runs=[one.id for one in report.runs])
+            return replace(before, runs=[run.id for run in report.runs])
     return before
 
 
 def _guests(report: Any) -> dict[str, str]:
-    return {str(one.vmid): one.name or "" for one in report.guests}
+    return {str(guest.vmid): guest.name or "" for guest in report.guests}
 
 
 def _file(state: Path, cluster: str) -> Path:
@@ -88,21 +88,24 @@ def _file(state: Path, cluster: str) -> Path:
 
 
 def _read(file: Path) -> KnownNames:
-    """Return what is in a file; nothing where there is none, or somebody else has written it."""
-    nothing = KnownNames()
+    """Return the names in *file*, or no names if the file is missing or has an unexpected format."""
+    empty = KnownNames()
     with suppress(OSError, ValueError, TypeError):
-        kept = KnownNames(**json.loads(file.read_bytes()))
-        if all(type(getattr(kept, one.name)) is type(getattr(nothing, one.name)) for one in fields(kept)):
-            return kept
-    return nothing
+        cached = KnownNames(**json.loads(file.read_bytes()))
+        if all(
+            type(getattr(cached, attribute.name)) is type(getattr(empty, attribute.name))
+            for attribute in fields(cached)
+        ):
+            return cached
+    return empty
 
 
 def _write(file: Path, text: str) -> None:
-    """Replace a file at once: whoever reads it meanwhile has the old one or the new one."""
+    """Replace *file* atomically, so that a concurrent reader sees either the old or the new content."""
     file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-    new = file.with_name(f"{file.name}.{os.getpid()}")
+    temporary = file.with_name(f"{file.name}.{os.getpid()}")
     try:
-        new.write_text(text, encoding="utf-8")
-        new.replace(file)
+        temporary.write_text(text, encoding="utf-8")
+        temporary.replace(file)
     finally:
-        new.unlink(missing_ok=True)
+        temporary.unlink(missing_ok=True)

@@ -1,4 +1,4 @@
-"""The inventory of whoever stands on a node: a hosts.toml if there is one, else what the node knows of its cluster."""
+"""The inventory for a command that runs on a node: hosts.toml if it exists, otherwise the node's corosync.conf."""
 
 from __future__ import annotations
 
@@ -21,37 +21,37 @@ from pvefleet.fleet.local import LocalNode
 from pvefleet.fleet.places import hosts_toml_in_use
 
 _CONF = "/etc/corosync/corosync.conf"
-"""The node's own copy, which needs neither pmxcfs nor quorum."""
+"""The node's local copy, which can be read without pmxcfs or quorum."""
 _SECONDS = 5.0
 
 
 def node_inventory(environment: Environment) -> tuple[Inventory, str]:
-    """Return the inventory, with the host keys that this node's cluster has; and what it calls this node."""
+    """Return the inventory, with the host keys that the local cluster stores, and the local node's name in it."""
     if os.geteuid():
         raise UsageError(
             "only root can read the cluster configuration and the SSH keys on a node",
             hint="run the command as root or with sudo",
         )
-    here, file = LocalNode(node_name(environment.hostname())), hosts_toml_in_use(environment)
+    local_node, file = LocalNode(node_name(environment.hostname())), hosts_toml_in_use(environment)
     inventory = load(file) if file else by_corosync(environment)
-    me, known = _myself(inventory, here), contacts(here, environment.nonce())
+    local_entry, peers = _myself(inventory, local_node), contacts(local_node, environment.nonce())
 
-    def vouched_for(entry: NodeEntry) -> NodeEntry:
-        contact = known.get(entry.pve_name, Contact())
+    def with_contact(entry: NodeEntry) -> NodeEntry:
+        contact = peers.get(entry.pve_name, Contact())
         endpoint = Endpoint(contact.address, SSH_PORT) if contact.address and not file else entry.endpoint
         return replace(entry, endpoint=endpoint, host_keys=contact.host_keys)
 
     clusters = (
-        replace(one, default=True, nodes=tuple(map(vouched_for, one.nodes)))
-        if one.name == me.cluster
-        else replace(one, default=False)
-        for one in inventory.clusters
+        replace(cluster, default=True, nodes=tuple(map(with_contact, cluster.nodes)))
+        if cluster.name == local_entry.cluster
+        else replace(cluster, default=False)
+        for cluster in inventory.clusters
     )
-    return replace(inventory, clusters=tuple(clusters)), me.name
+    return replace(inventory, clusters=tuple(clusters)), local_entry.name
 
 
 def by_corosync(environment: Environment) -> Inventory:
-    """Return the inventory that this node's corosync.conf amounts to."""
+    """Return an inventory built from the local node's corosync.conf."""
     cluster = own_cluster(LocalNode(node_name(environment.hostname())))
     groups = ((cluster.name, tuple(entry.name for entry in cluster.nodes)),)
     return Inventory(
@@ -60,31 +60,34 @@ def by_corosync(environment: Environment) -> Inventory:
 
 
 def own_cluster(node: Node) -> ClusterEntry:
-    """Return *node* and those that its corosync.conf lists; a cluster without a name where it has none."""
-    said = node.run(("cat", _CONF), timeout=_SECONDS)
+    """Return the cluster of *node* and the nodes in its corosync.conf. Without that file, the name is empty."""
+    result = node.run(("cat", _CONF), timeout=_SECONDS)
     try:
-        conf = corosync_conf.read(said.text) if said.exit == 0 else None
+        conf = corosync_conf.read(result.text) if result.exit == 0 else None
     except ParseError as error:
         hint = f"check the file with corosync -t. To see this node's status only: {PROGRAM} --alone cluster.status"
         raise NotUnderstood(f"{_CONF}: {error}", hint=hint) from error
     cluster = conf.cluster_name or "" if conf else ""
     entries = {
-        name: NodeEntry(name, name, cluster, Endpoint(one.addresses[0][1], SSH_PORT), links=one.addresses)
-        for one in (conf.nodes if conf else ())
-        if (name := node_name(one.name or "")) and one.addresses
+        name: NodeEntry(name, name, cluster, Endpoint(member.addresses[0][1], SSH_PORT), links=member.addresses)
+        for member in (conf.nodes if conf else ())
+        if (name := node_name(member.name or "")) and member.addresses
     }
     entries.setdefault(node.name, NodeEntry(node.name, node.name, cluster, Endpoint("localhost", SSH_PORT)))
     return ClusterEntry(cluster, True, tuple(entries.values()))
 
 
 def _myself(inventory: Inventory, here: Node) -> NodeEntry:
-    """Return this node's entry. Its commands run here: a namesake of another cluster must not be taken for it."""
+    """Return the local node's entry.
+
+    Commands for this entry run locally, so a node of the same name in another cluster must not match.
+    """
     cluster = own_cluster(here).name
-    found = [one for one in inventory.nodes if one.pve_name == here.name and cluster in ("", one.cluster)]
-    if len(found) != 1:
-        whose = f" of cluster {cluster}" if cluster else ""
+    matches = [entry for entry in inventory.nodes if entry.pve_name == here.name and cluster in ("", entry.cluster)]
+    if len(matches) != 1:
+        of_cluster = f" of cluster {cluster}" if cluster else ""
         raise UsageError(
-            f"{inventory.path} must list the local node, {here.name}{whose}, exactly once",
+            f"{inventory.path} must list the local node, {here.name}{of_cluster}, exactly once",
             hint="correct the file, or remove it to use the node list in corosync.conf",
         )
-    return found[0]
+    return matches[0]

@@ -1,4 +1,4 @@
-"""On a node itself: the same tasks, seen from the one machine we stand on. No SSH library is imported."""
+"""Fleets that need no SSH library: the local node alone, a recording, or no nodes at all."""
 
 from __future__ import annotations
 
@@ -44,13 +44,13 @@ ACTS_ALONE = frozenset(
         "snapshot.unlock",
     }
 )
-"""What one node may begin by itself. Whether it can is for the gates to say: what was not seen never meets one."""
+"""The changes that one node may start by itself. The gates still decide: facts that were not read never meet a gate."""
 
 
 def context_on_node(context: Any, task: TaskDefinition, files: Mapping[str, Any], node: str = "") -> FleetContext:
-    """Return the context of a task that ``inv`` started on a node; refuse one that would run on the wrong machine.
+    """Return the context of a task that ``inv`` started on a node. Refuse if it would run on the wrong host.
 
-    *node* is what the command line says the task is about; for *files* see :func:`from_files`.
+    *node* is the target named on the command line. For *files*, see :func:`from_files`.
     """
     if not context.config.get(LOCAL, False):
         raise UsageError(
@@ -58,15 +58,15 @@ def context_on_node(context: Any, task: TaskDefinition, files: Mapping[str, Any]
             hint="start Fabric in the directory that contains fabric.yaml, or pass -r DIRECTORY",
         )
     environment = current()
-    if kept := from_files(environment, files):
-        return FleetContext(context.config, kept)
+    if recorded := from_files(environment, files):
+        return FleetContext(context.config, recorded)
     if task.targets is Targets.NONE:
         return FleetContext(context.config, without_nodes(environment))
     return FleetContext(context.config, this_node(environment, task, node))
 
 
 def of_a_node(environment: Environment, task: TaskDefinition) -> Environment:
-    """Return *environment* with the folder in which a node keeps its state; raise UsageError where we stand on none."""
+    """Return *environment* with a node's state directory. Raise UsageError if this host is not a Proxmox VE node."""
     if not environment.executable("pvecm"):
         raise UsageError(
             "cannot run the command locally: this host is not a Proxmox VE node (pvecm was not found)",
@@ -76,10 +76,10 @@ def of_a_node(environment: Environment, task: TaskDefinition) -> Environment:
 
 
 def this_node(environment: Environment, task: TaskDefinition, named: str = "") -> Fleet:
-    """Return the fleet of the node we stand on; *named* is what the command line says *task* is about.
+    """Return the fleet of the local node. *named* holds the targets named on the command line.
 
     Raises:
-        UsageError: we stand on no node, or *task* is about another one or needs more than one node can see.
+        UsageError: this host is not a node, the target is another node, or *task* needs more than one node's view.
     """
     environment = of_a_node(environment, task)
     path = task.path
@@ -98,14 +98,14 @@ def this_node(environment: Environment, task: TaskDefinition, named: str = "") -
     if path in ACTS_ALONE:
         from pvefleet.app.acting_alone import acting_alone
 
-        # Of many guests its own are meant.
+        # A guest selector refers only to the local node's guests.
         return acting_alone(environment, node, named=bool(named) or "guests" in task.places)
     entry = NodeEntry(name=name, pve_name=name, cluster="", endpoint=Endpoint("localhost", 0))
     return Fleet(environment, "", (entry,), (entry,), (node,), Policy(), here=name)
 
 
 def from_files(environment: Environment, options: Mapping[str, Any]) -> Fleet | None:
-    """Return the fleet that ``--replay`` or ``--offline`` among a task's *options* ask for; None without these."""
+    """Return the fleet for ``--replay`` or ``--offline`` in a task's *options*, or None if neither is given."""
     if not options.get("offline"):
         return replayed(environment, Path(options["replay"])) if options.get("replay") else None
     if other := next((name for name in ("replay", "record", "watch") if options.get(name)), ""):
@@ -114,14 +114,14 @@ def from_files(environment: Environment, options: Mapping[str, Any]) -> Fleet | 
     from pvefleet.views.present import present_aside
 
     path = typed_path(options["offline"])
-    look, then, what = offline.load(path)
-    age = environment.clock() - datetime.fromisoformat(look.taken_at).timestamp()
-    present_aside(f"offline: showing the {what}, {span(max(0.0, age))} old; no node is contacted")
-    return replace(_as_then(environment, then, path), offline=look)
+    raw_facts, request, description = offline.load(path)
+    age = environment.clock() - datetime.fromisoformat(raw_facts.taken_at).timestamp()
+    present_aside(f"offline: showing the {description}, {span(max(0.0, age))} old; no node is contacted")
+    return replace(_as_then(environment, request, path), offline=raw_facts)
 
 
 def replayed(environment: Environment, folder: Path) -> Fleet:
-    """Return a fleet that reads a recording, by the command line and hosts.toml of then, and has no node to act on."""
+    """Return a fleet without connections that reads a recording, with the targets and inventory recorded in it."""
     from pvefleet.facts.recording import asked
 
     return _as_then(environment, asked(folder), folder)
@@ -135,5 +135,5 @@ def _as_then(environment: Environment, then: Asked, folder: Path) -> Fleet:
 
 
 def without_nodes(environment: Environment) -> Fleet:
-    """Return a fleet of no node, for a task that needs none."""
+    """Return a fleet without nodes, for a task that needs none."""
     return Fleet(environment, "", (), (), (), Policy())

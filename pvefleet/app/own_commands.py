@@ -1,6 +1,6 @@
-"""Our own commands, for a task that runs others: what a command line means, and a process of its own for it.
+"""Parse and run pvefleet commands on behalf of another task, such as a runbook.
 
-That asks its own questions on the same terminal, takes its own lease, and keeps its own journal.
+Each command runs in a child process, which prompts on the same terminal and has its own lease and journal.
 """
 
 from __future__ import annotations
@@ -29,56 +29,62 @@ _START = "import sys; del sys.argv[0]; from pvefleet.__main__ import main; main(
 
 @dataclass(frozen=True, slots=True)
 class OwnCommands:
-    """The tasks, the *options* that stand before each, and whether we are the single file on a node."""
+    """Runs pvefleet commands as child processes.
+
+    Attributes:
+        tasks: the available tasks.
+        options: the options that precede each command.
+        on_node: whether this process is the single file on a node.
+    """
 
     tasks: Collection
     options: tuple[str, ...] = ()
     on_node: bool = False
 
     def read(self, words: Sequence[str]) -> Mapping[str, Any]:
-        """Return every option of one task's command line, with its value; raise UsageError where it is none."""
+        """Parse the command line of one task and return the value of each option. Raise UsageError if it is invalid."""
         from pvefleet.app.command_line import parser_for, placed
 
         task, *_ = words or [""]
         if task not in self.tasks.task_names:
-            near = get_close_matches(task, self.tasks.task_names, 1)
-            raise UsageError(f"unknown command {task!r}" + (f": did you mean {near[0]}?" if near else ""))
+            similar = get_close_matches(task, self.tasks.task_names, 1)
+            raise UsageError(f"unknown command {task!r}" + (f": did you mean {similar[0]}?" if similar else ""))
         try:
-            read = parser_for(words, self.tasks).parse_argv(placed(_before_remainder(words), self.tasks, ()))
+            contexts = parser_for(words, self.tasks).parse_argv(placed(_before_remainder(words), self.tasks, ()))
         except ParseError as error:
             from pvefleet.app.parse_errors import explain
 
             raise explain(error, words, self.tasks, ParserContext()) from error
-        if len(read) != 1:
+        if len(contexts) != 1:
             raise UsageError(f"{task}: only one command per line is allowed")
-        options: dict[str, Any] = read[0].as_kwargs
+        options: dict[str, Any] = contexts[0].as_kwargs
         return options
 
     def run(self, fleet: Fleet, words: Sequence[str]) -> int:
-        """Run a command to its end, and return its exit code. All that it prints goes to standard error."""
+        """Run a command and return its exit code. All its output goes to standard error."""
         import subprocess
 
         from pvefleet.views.live_line import given_away
 
         given_away()
         with subprocess.Popen(self._argv(words), env=self._variables(fleet), stdout=_STANDARD_ERROR) as child:
-            # Ctrl-C is for it, too: it has a journal to write.
+            # The child also receives Ctrl-C. Wait until it has written its journal.
             while child.returncode is None:
                 with suppress(KeyboardInterrupt):
                     child.wait()
         return child.returncode if child.returncode >= 0 else ExitCode.OUTCOME_UNKNOWN
 
     def ask(self, fleet: Fleet, words: Sequence[str]) -> Mapping[str, Any]:
-        """Return the JSON document of a command that is asked nothing; an empty one where it prints none."""
+        """Run a command without prompts and return its JSON document, or an empty mapping if it prints none."""
         import json
         import subprocess
 
         argv = self._argv((words[0], "--json", *words[1:]))
-        done = subprocess.run(
+        result = subprocess.run(
             argv, env=self._variables(fleet), stdin=subprocess.DEVNULL, capture_output=True, check=False
         )
         with suppress(ValueError):
-            return dict(json.loads(done.stdout))
+            return dict(json.loads(result.stdout))
         return {}
 
     def _argv(self, words: Sequence[str]) -> list[str]:
@@ -87,7 +93,7 @@ class OwnCommands:
         return [sys.executable, "-P", "-c", _START, sys.argv[0], *self.options, *words]
 
     def _variables(self, fleet: Fleet) -> dict[str, str]:
-        """Return the environment in which it means the same cluster, by the same hosts.toml."""
+        """Return the environment variables that make a child use the same hosts.toml and cluster."""
         variables = {**fleet.environment.variables, CLUSTER: fleet.cluster}
         if not self.on_node and fleet.inventory is not None:
             path = (str(Path(__file__).parents[2]), variables.get("PYTHONPATH", ""))

@@ -1,4 +1,4 @@
-"""Rewrites the errors of Invoke's parser, which has no error types, as messages with a hint."""
+"""Convert the errors of Invoke's parser, which has no error types, to messages with a hint."""
 
 from __future__ import annotations
 
@@ -29,16 +29,16 @@ def explain(error: ParseError | ValueError, words: Sequence[str], tasks: Collect
     name = context.name
     show_help = f"to list the arguments and options: {PROGRAM} {HELP} {name}" if name else _LIST_COMMANDS
     if unknown := _UNKNOWN.fullmatch(str(error)):
-        word = unknown[1]
-        if word.startswith("-"):
+        token = unknown[1]
+        if token.startswith("-"):
             flags = [flag for flag, option in core.flags.items() if is_documented(option)]
             flags += [to_flag(alias) for option in context.args.values() for alias in option.names if name]
-            near = get_close_matches(word, flags, 1, 0.7)
-            message = f"{name} has no option {word}" if name else f"unknown option {word}"
-            return UsageError(message, hint=f"did you mean {near[0]}?" if near else show_help)
+            similar = get_close_matches(token, flags, 1, 0.7)
+            message = f"{name} has no option {token}" if name else f"unknown option {token}"
+            return UsageError(message, hint=f"did you mean {similar[0]}?" if similar else show_help)
         if name:
-            return UsageError(f"unexpected argument {word!r} for {name}", hint=show_help)
-        return unknown_command(words[words.index(word) :] if word in words else [word], tasks)
+            return UsageError(f"unexpected argument {token!r} for {name}", hint=show_help)
+        return unknown_command(words[words.index(token) :] if token in words else [token], tasks)
     if missing := _MISSING_VALUE.fullmatch(str(error)):
         return UsageError(f"option {to_flag(missing[1])} requires a value", hint=show_help)
     if name and (arguments := context.missing_positional_args):
@@ -56,9 +56,9 @@ def unknown_command(words: Sequence[str], tasks: Collection) -> UsageError:
         return UsageError(f"{typed[0]} is a group of commands", hint=f"{_LIST_COMMANDS} {typed[0]}")
     same_verb = [name for name in tasks.task_names if name.partition(".")[2] == "-".join(typed)]
     known = [*tasks.task_names, *groups, *SHORT_NAMES, HELP]
-    near = same_verb or get_close_matches(".".join(typed), [name for name in known if name != words[0]], 1, 0.7)
-    if near:
-        hint = f"did you mean {' or '.join(sorted(near))}?"
+    similar = same_verb or get_close_matches(".".join(typed), [name for name in known if name != words[0]], 1, 0.7)
+    if similar:
+        hint = f"did you mean {' or '.join(sorted(similar))}?"
     else:
         hint = f"{_LIST_COMMANDS} {words[0]}" if words[0] in groups else _LIST_COMMANDS
     return UsageError(f"unknown command {' '.join(typed)!r}", hint=hint)

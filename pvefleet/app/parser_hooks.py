@@ -32,12 +32,12 @@ def prepare(program: Any, tasks: Collection) -> None:
     program.parse_tasks = partial(_parse_tasks, program, tasks)
     program.print_task_help = lambda name: show(task_help(program.collection[name], program.parser.contexts[name]))
 
-    words = _without_help_request(program, tasks)
-    if words and words[0] in lists(tasks) and all(word in ("-h", "--help") for word in words[1:]):
-        show_list(tasks, words[0], PROGRAM)
+    tokens = _without_help_request(program, tasks)
+    if tokens and tokens[0] in lists(tasks) and all(token in ("-h", "--help") for token in tokens[1:]):
+        show_list(tasks, tokens[0], PROGRAM)
     hosts = program.args[HOSTS].value if HOSTS in program.args else None
     try:
-        program.core.unparsed[:] = placed(words, tasks, core, hosts or "")
+        program.core.unparsed[:] = placed(tokens, tasks, core, hosts or "")
     except PvefleetError as error:
         report_error(error)
         raise Exit(code=int(error.exit_code)) from error
@@ -54,24 +54,24 @@ def take_over_debug(program: Any) -> None:
 
 def _without_help_request(program: Any, tasks: Collection) -> list[str]:
     """Return the unparsed words. For ``help TASK`` and ``--help TASK``, print the task's help and exit."""
-    words: list[str] = list(program.core.unparsed)
+    tokens: list[str] = list(program.core.unparsed)
     if isinstance(subject := program.args.help.value, str):
-        words = [subject, *words]
-    elif words[:1] == [HELP]:
-        words = words[1:]
+        tokens = [subject, *tokens]
+    elif tokens[:1] == [HELP]:
+        tokens = tokens[1:]
     else:
-        return words
-    if not words or words[0] in (HELP, "-h", "--help"):
+        return tokens
+    if not tokens or tokens[0] in (HELP, "-h", "--help"):
         show_overview(program, tasks)
-    name = with_task_first(words, tasks, ())[0]
+    name = with_task_first(tokens, tasks, ())[0]
     if name in tasks.task_names:
         show(task_help(tasks[name], parser_for([name], tasks).contexts[name]))
         raise Exit
-    if len(words) > 1 or name not in lists(tasks):
+    if len(tokens) > 1 or name not in lists(tasks):
         from pvefleet.app.parse_errors import unknown_command
 
-        _reject(unknown_command(words, tasks))
-    return words
+        _reject(unknown_command(tokens, tasks))
+    return tokens
 
 
 def _parse_tasks(program: Any, tasks: Collection) -> None:
@@ -117,10 +117,10 @@ def _group_to_list(program: Any) -> str | None:
 
     In a pipe Invoke's own list is printed, because a search needs one line for each task.
     """
-    asked = program.args.list.value
-    if not asked or program.args["list-format"].value != "flat" or program.args["list-depth"].value:
+    requested = program.args.list.value
+    if not requested or program.args["list-format"].value != "flat" or program.args["list-depth"].value:
         return None
     from pvefleet.views.output import Output
     from pvefleet.views.present import has_a_screen
 
-    return ("" if asked is True else str(asked)) if has_a_screen(Output.TABLES) else None
+    return ("" if requested is True else str(requested)) if has_a_screen(Output.TABLES) else None

@@ -1,4 +1,4 @@
-"""What an operator sees while a report or a plan is being made: who has answered, and who is waited for."""
+"""The live line that shows which nodes have responded while a report or a plan is being prepared."""
 
 from __future__ import annotations
 
@@ -13,20 +13,20 @@ from pvefleet.views.live_line import live_line
 from pvefleet.views.waiting import waiting_line
 
 _NO_SCREEN = ("dumb", "unknown")
-"""Terminals, by ``TERM``, on which nothing can be taken away again."""
+"""Values of ``TERM`` for terminals that cannot erase a line."""
 
 
 def shown_meanwhile(body: Callable[[], Any], fleet: Fleet) -> Callable[[], Any]:
-    """Return *body* with a live line while its first report is being made; whoever watches has that to look at then."""
+    """Wrap *body* to show a live line until its first report is ready. Later reports leave the last one visible."""
     lines = iter([partial(_line, fleet)])
 
-    def reported() -> Any:
+    def wrapped() -> Any:
         line = next(lines, nullcontext)
         with line():
-            made = body()
-        return _first_shown(made, line) if isinstance(made, Iterator) else made
+            result = body()
+        return _first_shown(result, line) if isinstance(result, Iterator) else result
 
-    return reported
+    return wrapped
 
 
 def _first_shown(reports: Iterator[Any], line: Callable[[], AbstractContextManager[None]]) -> Iterator[Any]:
@@ -41,13 +41,13 @@ def _line(fleet: Fleet) -> AbstractContextManager[None]:
         return nullcontext()
 
     def text(seconds: float, room: int) -> str:
-        now = fleet.waits.now()
+        waits = fleet.waits.now()
         return waiting_line(
-            asked=len(now.asked),
-            answered=now.answered,
-            awaited=now.awaited,
-            sought=now.sought,
-            busy=now.busy,
+            asked=len(waits.asked),
+            answered=waits.answered,
+            awaited=waits.awaited,
+            sought=waits.sought,
+            busy=waits.busy,
             seconds=seconds,
             room=room,
         )

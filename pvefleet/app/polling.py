@@ -1,6 +1,6 @@
-"""Looking at the cluster for a change: its facts, and what the facts script does not read.
+"""Poll the cluster for a change: collect the facts, including those that the facts script cannot read.
 
-It loads little by itself: reading begins while the rest of a command is still being loaded.
+This module imports little, so that polling can start while the rest of a command is still loading.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ if TYPE_CHECKING:
 
 _LOGIN_SECONDS = 5.0
 _SOON = 0.3
-"""Seconds by which the facts may be older than the evidence."""
+"""The maximum number of seconds by which the facts may be older than the evidence."""
 
 
 @dataclass(frozen=True, slots=True)
 class TimedFacts:
-    """A look at the cluster: what was seen and read, and when it began and ended by our clock."""
+    """The result of one poll: the facts, the sections read, and the start and end on the local monotonic clock."""
 
     facts: ClusterFacts
     sections: frozenset[Section]
@@ -38,19 +38,19 @@ class TimedFacts:
 
 
 def begin(fleet: Fleet, sections: frozenset[Section]) -> Callable[[], TimedFacts]:
-    """Begin to read what the facts script can, beside whatever comes next, and return what waits for it."""
+    """Start polling *sections* in the background, and return a function that waits for the result."""
     from pvefleet.facts import cluster
 
-    # What two threads load at once, they wait for in turns: the script is there before the other one begins.
+    # Two threads that import at the same time block each other, so build the script before the thread starts.
     cluster.question(*sections)
     clock = fleet.environment.monotonic
 
-    def look() -> TimedFacts:
+    def poll() -> TimedFacts:
         began = clock()
         facts = read_all(fleet, sections)
         return TimedFacts(facts, sections, began, clock())
 
-    return beside(look)
+    return beside(poll)
 
 
 def observe(
@@ -60,38 +60,40 @@ def observe(
     words: Mapping[str, OperatorStatement],
     server: str = "",
 ) -> ClusterFacts:
-    """Return the facts, with what the facts script does not read: EVIDENCE, QNETD and logins, where asked for."""
+    """Return the facts, including EVIDENCE, QNETD and login tests if *reads* requests them."""
     from pvefleet.cluster import expected_votes as expected
 
     began = fleet.environment.monotonic()
     facts = read_all(fleet, reads, server)
     if Section.EVIDENCE not in reads:
         return facts
-    took = fleet.environment.monotonic() - began
-    away = [entry for entry in fleet.entries if entry.name in expected.absent(facts)]
-    left = monitor.left(away, facts) if away else 0.0
-    if left <= _SOON:
+    elapsed = fleet.environment.monotonic() - began
+    offline = [entry for entry in fleet.entries if entry.name in expected.absent(facts)]
+    remaining = monitor.left(offline, facts) if offline else 0.0
+    if remaining <= _SOON:
         return replace(facts, proofs=_proofs(fleet, facts, monitor, words))
-    # Silence takes seconds. What is decided by it rests on the cluster as it is at their end, not as it was before.
-    with fleet.waits.signs_of_life([entry.name for entry in away]):
-        fleet.environment.pause(max(0.0, left - took))
+    # Watching for signs of life takes seconds. Decisions must use facts from the end of that period, not its start.
+    with fleet.waits.signs_of_life([entry.name for entry in offline]):
+        fleet.environment.pause(max(0.0, remaining - elapsed))
     later = read_all(fleet, reads, server)
-    doubted = {one.node: one for one in _proofs(fleet, facts, monitor, words) if not one.suffices}
-    return replace(later, proofs=tuple(doubted.get(one.node, one) for one in _proofs(fleet, later, monitor, words)))
+    insufficient = {proof.node: proof for proof in _proofs(fleet, facts, monitor, words) if not proof.suffices}
+    return replace(
+        later, proofs=tuple(insufficient.get(proof.node, proof) for proof in _proofs(fleet, later, monitor, words))
+    )
 
 
 def read_all(fleet: Fleet, reads: Reads, server: str = "") -> ClusterFacts:
-    """Return the facts of :func:`observe` without EVIDENCE; new logins are tried while the cluster is being read."""
-    logins = [one.node for one in reads if isinstance(one, Login)]
-    tried = beside(partial(try_logins, fleet, logins)) if logins else None
-    facts = fleet.facts(*(one for one in reads if isinstance(one, Section)))
+    """Return the facts of :func:`observe` without EVIDENCE. Logins are tested while the cluster is being read."""
+    logins = [item.node for item in reads if isinstance(item, Login)]
+    login_results = beside(partial(try_logins, fleet, logins)) if logins else None
+    facts = fleet.facts(*(item for item in reads if isinstance(item, Section)))
     if Section.QNETD in reads:
         facts = replace(facts, qnetd=ask_qnetd(fleet, server))
-    return replace(facts, logins=tried()) if tried else facts
+    return replace(facts, logins=login_results()) if login_results else facts
 
 
 def ask_qnetd(fleet: Fleet, address: str) -> QnetdFacts:
-    """Return what the nodes find at *address*, and what each has for a QDevice."""
+    """Return each node's view of the QNetd server at *address*, and the node's own QDevice state."""
 
     def on_all(work: Callable[[Node], QnetdSide]) -> Sequence[Outcome[QnetdSide]]:
         return fleet.fan_out(work, nodes=fleet.nodes, seconds=qnetd.SECONDS)
@@ -102,28 +104,30 @@ def ask_qnetd(fleet: Fleet, address: str) -> QnetdFacts:
 def _proofs(
     fleet: Fleet, facts: ClusterFacts, monitor: LivenessMonitor, words: Mapping[str, OperatorStatement]
 ) -> tuple[Proof, ...]:
-    """Return what is proven of the nodes that are away; waits until everybody has looked for them."""
+    """Return the evidence for each offline node. Blocks until all observers have checked for signs of life."""
     from pvefleet.cluster import expected_votes as expected
     from pvefleet.evidence.checks import judge
     from pvefleet.evidence.command import gather, minimum
 
     listed = {entry.name: entry for entry in fleet.entries}
     names = [name for name in expected.absent(facts) if name in listed]
-    found = gather(fleet, names, words=words, facts=facts, monitor=monitor) if names else {}
-    return tuple(judge(found[name], minimum(fleet, listed[name])) for name in names)
+    observations = gather(fleet, names, words=words, facts=facts, monitor=monitor) if names else {}
+    return tuple(judge(observations[name], minimum(fleet, listed[name])) for name in names)
 
 
 def try_logins(fleet: Fleet, names: Sequence[str]) -> tuple[tuple[str, str], ...]:
-    """Return whether a second, new login works now: each name with why it does not, or with an empty text.
+    """Test a new login to each node. Return each name with the error message, which is empty on success.
 
-    The connections that are open stay so: they may be the last ones.
+    Existing connections stay open, because they may be the last ones that work.
     """
-    again = [fleet.connect_again(one) for one in fleet.entries if one.name in names and one.name != fleet.stands_on]
-    # Who stands on a node needs no login there.
-    own = ((fleet.stands_on, ""),) if fleet.stands_on in names else ()
+    connections = [
+        fleet.connect_again(entry) for entry in fleet.entries if entry.name in names and entry.name != fleet.stands_on
+    ]
+    # The local node needs no login.
+    local_result = ((fleet.stands_on, ""),) if fleet.stands_on in names else ()
     outcomes = fleet.fan_out(
-        lambda node: node.run(("true",), timeout=_LOGIN_SECONDS), nodes=again, seconds=_LOGIN_SECONDS
+        lambda node: node.run(("true",), timeout=_LOGIN_SECONDS), nodes=connections, seconds=_LOGIN_SECONDS
     )
-    for node in again:
+    for node in connections:
         node.close()
-    return own + tuple((one.node, one.error.message if one.error else "") for one in outcomes)
+    return local_result + tuple((outcome.node, outcome.error.message if outcome.error else "") for outcome in outcomes)

@@ -1,4 +1,4 @@
-"""The command ``pvefleet`` with our tasks built in: no fabfile and no settings of anybody else have a say."""
+"""The ``pvefleet`` program. Its tasks are built in, so no fabfile or Invoke configuration file affects it."""
 
 from __future__ import annotations
 
@@ -21,22 +21,22 @@ from pvefleet.core.program import NAME, PROGRAM
 from pvefleet.core.release import VERSION
 
 EXECUTOR = "pvefleet.app.executor.FleetExecutor"
-"""What fabric.yaml says in a checkout."""
+"""The executor class that fabric.yaml names in a checkout."""
 
 
 class Program(invoke.Program):
-    """What ``pvefleet`` is everywhere. *tasks* is called once it is needed."""
+    """The part of ``pvefleet`` that is common to workstations and nodes. *tasks* is called on first use."""
 
     def __init__(self, tasks: Callable[[], Collection], versions: str, settings: type[invoke.Config]) -> None:
         super().__init__(versions, name=NAME, binary=NAME, binary_names=[NAME], config_class=settings)
         self._tasks = cache(tasks)
 
     def task_args(self) -> list[Argument]:
-        """Return no options for finding tasks."""
+        """Return no options for locating tasks."""
         return []
 
     def parse_core_args(self) -> None:
-        """Read our own options. Our completion knows more than Invoke's: its option is our task."""
+        """Parse the core options. ``--print-completion-script`` runs our ``completion`` task, not Invoke's version."""
         try:
             super().parse_core_args()
         except (ParseError, ValueError) as error:
@@ -47,13 +47,13 @@ class Program(invoke.Program):
         take_over_debug(self)
         if self.core.unparsed == ["version"]:
             self.args.version.value = True
-        asked = self.args["print-completion-script"]
-        if asked.value:
-            self.core.unparsed[:] = ["completion", asked.value]
-            asked.set_value(None, cast=False)
+        completion_option = self.args["print-completion-script"]
+        if completion_option.value:
+            self.core.unparsed[:] = ["completion", completion_option.value]
+            completion_option.set_value(None, cast=False)
 
     def load_collection(self) -> None:
-        """Take our tasks, also where a command without any is given: our executor refuses that."""
+        """Load the built-in tasks, even for a remote command without a task, which the executor then refuses."""
         self.collection = self._tasks()
         prepare(self, self.collection)
 
@@ -62,38 +62,37 @@ class Program(invoke.Program):
         show_overview(self, self._tasks())
 
     def parse_cleanup(self) -> None:
-        """Show the lists that are asked for; those of another format or depth are Invoke's."""
-        asked = self.args.list.value
-        if asked and self.args["list-format"].value == "flat" and not self.args["list-depth"].value:
-            show_list(self.collection, "" if asked is True else asked, PROGRAM)
+        """Handle ``--list``. Invoke still prints lists of another format or depth."""
+        requested = self.args.list.value
+        if requested and self.args["list-format"].value == "flat" and not self.args["list-depth"].value:
+            show_list(self.collection, "" if requested is True else requested, PROGRAM)
         super().parse_cleanup()
         if not self.tasks and not self.core.remainder:
             self.print_help()
 
 
 class NodeSettings(invoke.Config):
-    """Tasks act on the node we stand on."""
+    """Settings that make tasks act on the local node."""
 
     @staticmethod
     def global_defaults() -> dict[str, Any]:
-        """Return the lowest layer of the settings."""
         defaults: dict[str, Any] = invoke.Config.global_defaults()
         defaults["tasks"]["executor_class"] = EXECUTOR
         defaults[LOCAL] = True
         return defaults
 
     def load_base_conf_files(self) -> None:
-        """Leave /etc/invoke.yaml, ~/.invoke.yaml and their like to ``inv``."""
+        """Ignore /etc/invoke.yaml, ~/.invoke.yaml and similar files, which configure ``inv``."""
 
 
 class NodeProgram(Program):
-    """``pvefleet`` as a single file on a node: its python3 is all that there is, and no SSH library is loaded."""
+    """``pvefleet`` as a single file on a node. It needs only the node's python3 and loads no SSH library."""
 
     def __init__(self, tasks: Callable[[], Collection]) -> None:
         super().__init__(tasks, f"{VERSION}\nInvoke {invoke.__version__}", NodeSettings)
 
     def core_args(self) -> list[Argument]:
-        """Return the options, with those of ``fab`` that say how nodes are reached."""
+        """Return Invoke's core options plus the node selection and connection options."""
         return [
             *super().core_args(),
             Argument(names=(HOSTS, "hosts"), help="The nodes to act on."),

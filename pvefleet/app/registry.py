@@ -1,4 +1,4 @@
-"""Which view prints a report, and which procedure a journal means."""
+"""The view of each report and the class of each procedure, by name. They are imported on first use."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ VIEWS = {
     "RehearsalReport": "pvefleet.runbooks.view:print_rehearsal",
     "DrillReport": "pvefleet.runbooks.drill_view:print_drill",
 }
-"""By the ``kind`` of the report."""
+"""The function that prints each report, by the report's ``kind``."""
 
 PAGES = {
     "StatusReport": "pvefleet.status.page_view:status_page",
@@ -73,10 +73,10 @@ PAGES = {
     "PaperReport": "pvefleet.runbooks.paper_view:paper_page",
     "DrillReport": "pvefleet.runbooks.drill_view:drill_page",
 }
-"""The same for ``--html``."""
+"""The function that renders each report for ``--html``, by the report's ``kind``."""
 
 RUNBOOKS = "pvefleet.runbooks.run_command"
-"""Who shows the run of a runbook, and goes on with it: that is no procedure."""
+"""The module that shows and resumes runbook runs, which are not procedures."""
 
 PROCEDURES = {
     "cluster.acme-order": "pvefleet.certificates.acme:Order",
@@ -141,11 +141,11 @@ PROCEDURES = {
     "snapshot.rollback": "pvefleet.snapshots.rollback_guest:RollbackGuest",
     "snapshot.unlock": "pvefleet.snapshots.unlock_guest:UnlockGuest",
 }
-"""By the name in the journal, which is the task\'s."""
+"""The procedure classes, by the name in the journal, which is also the task's name."""
 
 
 def procedure_class(name: str) -> type[Any]:
-    """Return the class of the procedure called *name*; raise Refused where this version has none."""
+    """Return the class of the procedure *name*. Raise Refused if this version does not have it."""
     if name not in PROCEDURES:
         raise Refused(
             f"this version of pvefleet does not know the procedure {name}",
@@ -162,13 +162,13 @@ def view_of(report: Any) -> Callable[[Any, Any], None]:
 
 
 def page_of(report: Any) -> Callable[[Any], str] | None:
-    """Return the function that makes a page of *report*; None for one that only says why there is nothing to show."""
-    place = PAGES.get(kind_name(type(report)))
-    return _object(place) if place else None
+    """Return the function that renders *report* as HTML, or None for a report that only says why there is no result."""
+    reference = PAGES.get(kind_name(type(report)))
+    return _object(reference) if reference else None
 
 
 def of_runbooks(name: str) -> Callable[..., Any]:
-    """Return a function of :data:`RUNBOOKS`."""
+    """Return the function *name* of the module :data:`RUNBOOKS`."""
     found: Callable[..., Any] = _object(f"{RUNBOOKS}:{name}")
     return found
 

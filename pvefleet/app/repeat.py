@@ -1,4 +1,4 @@
-"""Reports again and again: ``--watch N`` and ``cluster.logs --follow``, until interrupted or nobody reads any more."""
+"""Print a series of reports for ``--watch N`` and ``cluster.logs --follow``, until interrupted or the reader exits."""
 
 from __future__ import annotations
 
@@ -18,41 +18,41 @@ from pvefleet.views.pipes import nobody_reads
 from pvefleet.views.present import has_a_screen, present_in_place, present_next
 
 _GLANCE = 0.5
-"""Seconds between two looks at the terminal's size, and at whether anybody reads."""
+"""Seconds between checks of the terminal size and of whether the output still has a reader."""
 
 
 def watch(report: Callable[[], Any], seconds: str, fleet: Fleet, *, output: Output) -> IntEnum:
     """Show a new report every *seconds*, and return the exit code of the last one."""
     try:
-        pause = float(seconds)
+        interval = float(seconds)
     except ValueError:
-        pause = 0.0
-    if not 1 <= pause <= 3600:
+        interval = 0.0
+    if not 1 <= interval <= 3600:
         raise UsageError(f"--watch must be between 1 and 3600 seconds, not {seconds!r}")
     in_place = has_a_screen(output)
     code: IntEnum = ExitCode.INTERRUPTED
-    before = None
+    previous = None
     try:
         while True:
-            shown = report()
-            code = shown.exit_code
+            current = report()
+            code = current.exit_code
             if in_place:
-                _keep_on_screen(shown, before, pause, fleet.environment, output=output)
-                before = shown
-            elif not _show(shown, fleet, output=output) or _wait(pause, fleet.environment, until=nobody_reads):
+                _keep_on_screen(current, previous, interval, fleet.environment, output=output)
+                previous = current
+            elif not _show(current, fleet, output=output) or _wait(interval, fleet.environment, until=nobody_reads):
                 return code
     except KeyboardInterrupt:
         return code
 
 
 def _keep_on_screen(report: Any, before: Any, seconds: float, environment: Environment, *, output: Output) -> None:
-    """Show a report on a terminal for so long, anew whenever that gets another size."""
-    end = environment.monotonic() + seconds
+    """Show *report* on the terminal for *seconds*, and redraw it whenever the terminal is resized."""
+    deadline = environment.monotonic() + seconds
     resized = True
     while resized:
         size = shutil.get_terminal_size()
         present_in_place(report, view_of, output=output, before=before)
-        resized = _wait(end - environment.monotonic(), environment, until=partial(_has_other_size, size))
+        resized = _wait(deadline - environment.monotonic(), environment, until=partial(_has_other_size, size))
 
 
 def _has_other_size(size: os.terminal_size) -> bool:
@@ -60,40 +60,40 @@ def _has_other_size(size: os.terminal_size) -> bool:
 
 
 def _wait(seconds: float, environment: Environment, *, until: Callable[[], bool]) -> bool:
-    """Wait so long, and return whether something has cut that short."""
-    end = environment.monotonic() + seconds
+    """Wait for *seconds*. Return True early if *until* becomes true."""
+    deadline = environment.monotonic() + seconds
     while not until():
-        left = end - environment.monotonic()
-        if left <= 0:
+        remaining = deadline - environment.monotonic()
+        if remaining <= 0:
             return False
-        environment.pause(min(left, _GLANCE))
+        environment.pause(min(remaining, _GLANCE))
     return True
 
 
 def stream(reports: Iterator[Any], fleet: Fleet, *, output: Output, to_its_end: bool = False) -> IntEnum:
-    """Show report after report as they come, and return the exit code of the last one; 0 once the operator interrupts.
+    """Print each report as it arrives, and return the exit code of the last one, or 0 after an interrupt.
 
-    With *to_its_end* making them holds something in the cluster: it goes on where they cannot be shown, or nobody reads
-    them, and raises Undelivered at the end.
+    Set *to_its_end* if producing the reports maintains a state in the cluster. The stream then continues even if the
+    output fails or has no reader, and an output failure raises Undelivered at the end.
     """
     code: IntEnum = ExitCode.OK
-    lost: Undelivered | None = None
+    output_error: Undelivered | None = None
     try:
         for report in reports:
-            read = False
+            has_reader = False
             try:
-                read = _show(report, fleet, output=output) and not nobody_reads()
+                has_reader = _show(report, fleet, output=output) and not nobody_reads()
             except Undelivered as error:
                 if not to_its_end:
                     raise
-                lost = error
+                output_error = error
             code = report.exit_code
-            if not (read or to_its_end):
+            if not (has_reader or to_its_end):
                 return code
     except KeyboardInterrupt:
         code = ExitCode.OK
-    if lost and not code:
-        raise lost
+    if output_error and not code:
+        raise output_error
     return code
 
 

@@ -25,16 +25,16 @@ def retry_run(
     If no command is left to run, only the failed checks are repeated: a reboot or rollback that has succeeded is not
     made twice, and an empty plan does not count as success while a guest is down.
     """
-    header, past = failed.header, history(failed.entries)
+    header, progress = failed.header, history(failed.entries)
     lanes = runs.lanes_of(header, procedure)
-    if not shown.all_commands_succeeded(past, lanes):
+    if not shown.all_commands_succeeded(progress, lanes):
         present_aside(f"run {header.id} failed and is closed; planning the same change again")
         accepts = tuple(f"{risk.code}:{risk.subject}={risk.reason}" for risk in header.accepted)
         report = change(fleet, procedure, replace(options, accept=accepts, one_of_several=True))
         if not isinstance(report, PlanReport):
             return report
-    unfinished = [step for lane in lanes for step in lane.steps if step.id not in past.ended]
-    to_check = [step for step in unfinished if step.id in past.acted or not step.act]
+    unfinished = [step for lane in lanes for step in lane.steps if step.id not in progress.ended]
+    to_check = [step for step in unfinished if step.id in progress.acted or not step.act]
     facts = site_of(fleet, procedure=procedure).observe(procedure.reads.union(*(step.reads for step in to_check)))
     for step in to_check:
         verdict = first_unmet(step.done + step.settled, facts)

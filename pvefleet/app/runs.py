@@ -1,4 +1,4 @@
-"""``run.*``: look at runs, go on with one, take one back, put back what one left, ask one to pause."""
+"""The ``run.*`` commands: list, show, pause, resume, undo and abort runs."""
 
 from __future__ import annotations
 
@@ -34,150 +34,162 @@ _SECONDS = 10.0
 
 
 def list_runs(fleet: Fleet) -> RunListReport:
-    """Return every run that the nodes and this machine know, newest first."""
+    """Return all runs that have a journal on a node or on this workstation, newest first."""
     known = copies.look(site_of(fleet))
-    rows = tuple(_row(one) for one in known.runs)
-    listed = {one.header.id for one in known.runs}
-    notes = [_stray(run, known) for run in sorted({one.run for one in known.leases} - listed)]
-    unread = tuple(why for _, why in known.unread)
-    nobody = len(unread) == len(fleet.nodes)
-    return RunListReport(fleet.cluster, rows, unread, (*notes, *known.damaged), all_unread=nobody)
+    rows = tuple(_row(known_run) for known_run in known.runs)
+    listed = {known_run.header.id for known_run in known.runs}
+    notes = [_stray(run, known) for run in sorted({held.run for held in known.leases} - listed)]
+    unread = tuple(reason for _, reason in known.unread)
+    all_unread = len(unread) == len(fleet.nodes)
+    return RunListReport(fleet.cluster, rows, unread, (*notes, *known.damaged), all_unread=all_unread)
 
 
 def _stray(run: str, known: Known) -> str:
-    """Return what is to be said of a lease whose run is not in the list."""
-    nodes = ", ".join(sorted(one.node for one in known.leases if one.run == run))
-    if any(one.run == run for one in known.brought):
+    """Return the note for a lease whose run is not in the list."""
+    nodes = ", ".join(sorted(held.node for held in known.leases if held.run == run))
+    if any(held.run == run for held in known.brought):
         return f"a run of another cluster left its lease on {nodes}; release it: {PROGRAM} run.clean --run {run}"
-    if any(one.header.id == run for one in known.strangers):
+    if any(foreign.header.id == run for foreign in known.strangers):
         return f"a run of another cluster holds the lease on {nodes}; show details: {PROGRAM} run.show {run}"
     return f"run {run} holds the lease on {nodes} but has no journal; release it: {PROGRAM} run.clean --run {run}"
 
 
 def show_run(fleet: Fleet, run: str = "") -> ShownRun | RunNoteReport:
-    """Return one run in full; the newest where none is named."""
-    one = run_meant(fleet, run)
-    return shown_run(site_of(fleet), one) if isinstance(one, KnownRun) else one
+    """Return the details of a run; by default, of the newest run."""
+    selected = run_meant(fleet, run)
+    return shown_run(site_of(fleet), selected) if isinstance(selected, KnownRun) else selected
 
 
 def run_meant(fleet: Fleet, run: str) -> KnownRun | RunNoteReport:
-    """Return the run of that name; the newest where none is named, or that there is none."""
-    site = site_of(fleet)
-    known = copies.look(site)
+    """Return the run with this ID or prefix. If *run* is empty, return the newest run, or a note if there is none."""
+    context = site_of(fleet)
+    known = copies.look(context)
     if not run and not known.runs:
         return _nothing(fleet, known, "no runs found")
-    return find_run(site, known, run) if run else known.runs[0]
+    return find_run(context, known, run) if run else known.runs[0]
 
 
 def shown_run(site: RunContext, one: KnownRun) -> ShownRun:
-    """Return what has become of a run."""
-    doubt = [one.judgement.why] if one.judgement.whose is Whose.NOT_KNOWN and not one.closed else []
+    """Return the report of a run from its journal."""
+    notes = [one.judgement.why] if one.judgement.whose is Whose.NOT_KNOWN and not one.closed else []
     if one.of_runbook:
         report: RunReport = of_runbooks("shown")(one)
     else:
         procedure = _procedure(one)
         report = shown.report_of(one.header, one.entries, runs.lanes_of(one.header, procedure), procedure)
     if report.state is RunState.RUNNING:
-        report, doubt = _under_way(report, copies.worked_on(site.folder, one.header.id), doubt)
+        report, notes = _under_way(report, copies.worked_on(site.folder, one.header.id), notes)
     fields = {name: getattr(report, name) for name in RunReport.__dataclass_fields__}
-    return ShownRun(**fields | {"notes": tuple(doubt)})
+    return ShownRun(**fields | {"notes": tuple(notes)})
 
 
 def _under_way(report: RunReport, alive: bool | None, notes: list[str]) -> tuple[RunReport, list[str]]:
-    """Return the report of a run without an end, and what is to be said of who works on it, where this machine knows.
+    """Return the report of an unfinished run, and *notes* plus a note on its process. *alive* is None if unknown.
 
-    Nobody goes on with what still goes on.
+    The report of a run whose process is still alive suggests pausing the run instead of resuming it.
     """
     if alive is None:
         return report, [*notes, f"the run may still be active; only the workstation of {report.owner} can tell"]
     if not alive:
         return report, [*notes, "the pvefleet process of this run has exited"]
-    pause, again = (
+    pause_hint, show_command = (
         f"pause the run before its next step: {PROGRAM} run.pause {report.id}",
         f"{PROGRAM} run.show {report.id}",
     )
-    return replace(report, next=(pause, again), next_command=again), [*notes, "the run is still in progress"]
+    return replace(report, next=(pause_hint, show_command), next_command=show_command), [
+        *notes,
+        "the run is still in progress",
+    ]
 
 
 def _nothing(fleet: Fleet, known: Known, what: str) -> RunNoteReport:
-    away = tuple(name for name, _ in known.unread)
-    return RunNoteReport("", what, tuple(node.name for node in fleet.nodes if node.name not in away), away)
+    unreachable = tuple(name for name, _ in known.unread)
+    return RunNoteReport(
+        "", what, tuple(node.name for node in fleet.nodes if node.name not in unreachable), unreachable
+    )
 
 
 def pause_run(fleet: Fleet, run: str) -> RunNoteReport:
-    """Ask a run to stop before its next step, on every node that can be reached."""
-    site = site_of(fleet)
+    """Ask a run to stop before its next step. The request is written to every reachable node of the run."""
+    context = site_of(fleet)
     if not run:
         raise UsageError("a run ID is required", hint=LIST_RUNS)
-    known = find_run(site, copies.look(site), run)
+    known = find_run(context, copies.look(context), run)
     if known.closed:
         raise _over(known)
     run = known.header.id
-    nodes = [site.nodes[name] for name in known.header.nodes if name in site.nodes]
-    said = site.on_nodes(lambda node: script(node, guard.PAUSE, run, timeout=_SECONDS).exit, nodes, _SECONDS)
-    told = tuple(one.node for one in said if one.value == 0)
+    nodes = [context.nodes[name] for name in known.header.nodes if name in context.nodes]
+    outcomes = context.on_nodes(lambda node: script(node, guard.PAUSE, run, timeout=_SECONDS).exit, nodes, _SECONDS)
+    notified = tuple(outcome.node for outcome in outcomes if outcome.value == 0)
     return RunNoteReport(
         run,
         "pause requested; the run will stop before its next step",
-        told,
-        tuple(one.node for one in said if one.value != 0),
+        notified,
+        tuple(outcome.node for outcome in outcomes if outcome.value != 0),
     )
 
 
 def resume_run(
     fleet: Fleet, run: str, options: ChangeOptions, commands: OwnCommands | None = None
 ) -> RunReport | RunNoteReport:
-    """Go on with a run where its journal ends; with the newest that is open where none is named.
+    """Resume a run from the end of its journal; by default, the newest open run.
 
-    That of a runbook needs our *commands*.
+    Resuming a runbook run requires *commands*.
     """
     return _take_up(fleet, run, options, "Resume", runs.resume, commands=commands)
 
 
 def undo_run(fleet: Fleet, run: str, options: ChangeOptions) -> RunReport | RunNoteReport:
-    """Take back what a run has done; the newest that is open where none is named."""
+    """Undo the changes of a run; by default, of the newest open run."""
     return _take_up(fleet, run, options, "Undo", runs.undo)
 
 
 def _newest_open(site: RunContext, known: Known, options: ChangeOptions) -> KnownRun | str:
-    """Return the newest run that can be taken up, or why there is none.
+    """Return the newest open run, or the reason why there is none.
 
-    One that a process of this machine works on is left to that. Where nobody is asked, there must be no choice.
+    A run with a live process on this workstation is skipped. With ``--yes`` there must be only one candidate.
     """
-    found = [one for one in known.runs if not one.closed]
-    left = [one for one in found if not copies.worked_on(site.folder, one.header.id)]
-    if not left:
-        return f"run {found[0].header.id} is in progress, and no other run is open" if found else "no run is open"
+    open_runs = [run for run in known.runs if not run.closed]
+    candidates = [run for run in open_runs if not copies.worked_on(site.folder, run.header.id)]
+    if not candidates:
+        return (
+            f"run {open_runs[0].header.id} is in progress, and no other run is open" if open_runs else "no run is open"
+        )
     if options.yes:
-        if len(left) > 1:
+        if len(candidates) > 1:
             raise UsageError(
-                f"{len(left)} runs are open", hint=f"specify a run ID: {', '.join(one.header.id for one in left)}"
+                f"{len(candidates)} runs are open",
+                hint=f"specify a run ID: {', '.join(run.header.id for run in candidates)}",
             )
-        present_aside(f"using the only open run, {left[0].header.id}")
-    return left[0]
+        present_aside(f"using the only open run, {candidates[0].header.id}")
+    return candidates[0]
 
 
 def clean_run(fleet: Fleet, run: str, options: ChangeOptions, *, ended: bool = False) -> RunReport | RunNoteReport:
-    """Put back what a run has set for a time; release a lease that has no journal, or is another cluster's.
+    """Revert the temporary settings of a run, or release a lease that has no journal or is from another cluster.
 
     Args:
-        run: its name; empty for the one that is open, and there is hardly ever more than one: it holds the cluster.
-        ended: is it certain that no process works on it? Then nodes that hold its lease may be away.
+        run: the run ID, or empty for the open run. There is rarely more than one, because it locks the cluster.
+        ended: the run's process has certainly exited, so nodes that hold its lease may be unreachable.
     """
     known = copies.look(site_of(fleet), run)
     if not run:
-        left = {one.header.id for one in known.runs if not one.closed} | {one.run for one in known.leases}
-        if len(left) > 1:
-            raise UsageError(f"{len(left)} runs are open", hint=f"select a run with --run: {', '.join(sorted(left))}")
-        if left:
-            return clean_run(fleet, left.pop(), options)
+        open_ids = {known_run.header.id for known_run in known.runs if not known_run.closed} | {
+            claim.run for claim in known.leases
+        }
+        if len(open_ids) > 1:
+            raise UsageError(
+                f"{len(open_ids)} runs are open", hint=f"select a run with --run: {', '.join(sorted(open_ids))}"
+            )
+        if open_ids:
+            return clean_run(fleet, open_ids.pop(), options)
         return _nothing(fleet, known, "no run is open")
-    if brought := [one.node for one in known.brought if one.run == run]:
-        return _release(fleet, run, known, options, brought)
-    if not any(one.header.id == run for one in known.strangers):
-        held = [one.node for one in known.leases if one.run == run]
-        if held and all(one.closed for one in known.runs):
-            return _release(fleet, run, known, options, held)
+    if foreign_holders := [claim.node for claim in known.brought if claim.run == run]:
+        return _release(fleet, run, known, options, foreign_holders)
+    if not any(foreign.header.id == run for foreign in known.strangers):
+        holders = [claim.node for claim in known.leases if claim.run == run]
+        if holders and all(known_run.closed for known_run in known.runs):
+            return _release(fleet, run, known, options, holders)
     return _take_up(fleet, run, options, "Abort and revert the temporary settings of", runs.clean, ended=ended)
 
 
@@ -191,40 +203,42 @@ def _take_up(
     ended: bool = False,
     commands: OwnCommands | None = None,
 ) -> RunReport | RunNoteReport:
-    with progress(as_json=options.as_json, quiet=options.unattended) as tell:
-        site = site_of(fleet, tell)
-        known = copies.look(site)
-        found = find_run(site, known, run) if run else _newest_open(site, known, options)
-        if isinstance(found, str):
-            return _nothing(fleet, known, found)
-        run = found.header.id
-        failed = state(found.entries) is RunState.PARTLY
+    with progress(as_json=options.as_json, quiet=options.unattended) as on_event:
+        context = site_of(fleet, on_event)
+        known = copies.look(context)
+        selected = find_run(context, known, run) if run else _newest_open(context, known, options)
+        if isinstance(selected, str):
+            return _nothing(fleet, known, selected)
+        run = selected.header.id
+        failed = state(selected.entries) is RunState.PARTLY
         if failed and go is runs.resume:
-            return retry_run(fleet, found, _procedure(found), options)
+            return retry_run(fleet, selected, _procedure(selected), options)
         if failed and go is runs.clean:
             return replace(_nothing(fleet, known, "the run is already closed and holds no lease"), run=run)
         if failed:
-            _require_latest_change(found, known)
-        elif found.closed:
-            raise _over(found)
-        if found.of_runbook:
-            return _take_up_runbook(fleet, known, found, options, go, commands)
-        procedure = _procedure(found)
-        if found.judgement.whose is Whose.NOT_KNOWN:
-            _claim(fleet, found, options)
-        dispensable = found.header.nodes if ended else procedure.optional_for_undo
+            _require_latest_change(selected, known)
+        elif selected.closed:
+            raise _over(selected)
+        if selected.of_runbook:
+            return _take_up_runbook(fleet, known, selected, options, go, commands)
+        procedure = _procedure(selected)
+        if selected.judgement.whose is Whose.NOT_KNOWN:
+            _claim(fleet, selected, options)
+        optional_nodes = selected.header.nodes if ended else procedure.optional_for_undo
         if go is not runs.resume:
             # Who did not answer, and is not needed, is not tried again at every look.
-            away = {name: away_node(name, why) for name, why in known.unread if name in dispensable}
-            fleet = replace(fleet, nodes=tuple(away.get(node.name, node) for node in fleet.nodes))
-        site = site_of(fleet, tell, procedure=procedure)
-        holders = _holders(site, known, found, dispensable=dispensable)
-        question = f"{verb} run {run} of {found.header.owner} ({found.header.cluster}): {_summary(found, procedure)}?"
+            skipped = {name: away_node(name, reason) for name, reason in known.unread if name in optional_nodes}
+            fleet = replace(fleet, nodes=tuple(skipped.get(node.name, node) for node in fleet.nodes))
+        context = site_of(fleet, on_event, procedure=procedure)
+        holders = _holders(context, known, selected, dispensable=optional_nodes)
+        question = (
+            f"{verb} run {run} of {selected.header.owner} ({selected.header.cluster}): {_summary(selected, procedure)}?"
+        )
         consent(question, yes=options.yes, environment=fleet.environment)
         if go is runs.resume:
             _still_off(procedure, [name for name, _ in known.unread], options, fleet)
-            ask_now(site, runs.lanes_of(found.header, procedure))
-        return go(found, procedure, site, _next_epoch(known, run, last_epoch(found.entries)), holders)
+            ask_now(context, runs.lanes_of(selected.header, procedure))
+        return go(selected, procedure, context, _next_epoch(known, run, last_epoch(selected.entries)), holders)
 
 
 def _take_up_runbook(
@@ -261,9 +275,9 @@ def _require_latest_change(failed: KnownRun, known: Known) -> None:
 
 
 def _over(run: KnownRun) -> Refused:
-    """Return why nobody can do anything with a run any more."""
-    now = state(run.entries).words
-    return Refused(f"run {run.header.id} is already closed ({now})", hint=f"{PROGRAM} run.show {run.header.id}")
+    """Return the error for an action on a closed run."""
+    state_text = state(run.entries).words
+    return Refused(f"run {run.header.id} is already closed ({state_text})", hint=f"{PROGRAM} run.show {run.header.id}")
 
 
 def _summary(run: KnownRun, procedure: Procedure[Any]) -> str:
@@ -273,7 +287,10 @@ def _summary(run: KnownRun, procedure: Procedure[Any]) -> str:
 
 
 def _claim(fleet: Fleet, found: KnownRun, options: ChangeOptions) -> None:
-    """Have the operator say that a run is this cluster's, where its journal does not; its copies remember it."""
+    """Ask the operator to confirm that a run belongs to this cluster, if its journal does not prove it.
+
+    The copies of the journal record the answer.
+    """
     header = found.header
     question = (
         f"Run {header.id} was started by {header.owner} at {header.started} on {', '.join(header.nodes)} in a cluster "
@@ -283,8 +300,8 @@ def _claim(fleet: Fleet, found: KnownRun, options: ChangeOptions) -> None:
 
 
 def _still_off(procedure: Procedure[Any], silent: Sequence[str], options: ChangeOptions, fleet: Fleet) -> None:
-    """Have the operator state again which nodes are off: since the run was begun, somebody may have started them."""
-    stated = ", ".join(word.text for node, word in procedure.operator_statements.items() if node in silent)
+    """Ask the operator to confirm again that the nodes are off: they may have been started since the run began."""
+    stated = ", ".join(statement.text for node, statement in procedure.operator_statements.items() if node in silent)
     if stated:
         typed_text(
             stated,
@@ -295,49 +312,49 @@ def _still_off(procedure: Procedure[Any], silent: Sequence[str], options: Change
 
 
 def _release(fleet: Fleet, run: str, known: Known, options: ChangeOptions, held: Sequence[str]) -> RunNoteReport:
-    """Give up a lease that the nodes in *held* have and nobody needs, and change nothing else.
+    """Release an unneeded lease on the nodes in *held*, and change nothing else.
 
-    It is of a process that died before it wrote what it was going to do, of a run that is over, or of another cluster.
+    The lease belongs to a process that died before it wrote its journal, to a closed run, or to another cluster.
     """
-    site = site_of(fleet)
+    context = site_of(fleet)
     nodes = sorted(set(held))
-    stranger = next((one for one in known.strangers if one.header.id == run), None)
-    what = "is closed" if known.runs else "was never started"
-    left: tuple[str, ...] = ()
-    if stranger:
-        what = f"is from another cluster: {stranger.judgement.why}"
-        left = shown.left_behind(stranger.entries, _lanes(stranger) or ())
-    elif any(one.run == run for one in known.brought):
-        what = "belongs to another cluster"
-    question = f"Run {run} {what}. Release its lease on {', '.join(nodes)}?"
+    foreign_run = next((foreign for foreign in known.strangers if foreign.header.id == run), None)
+    description = "is closed" if known.runs else "was never started"
+    not_reverted: tuple[str, ...] = ()
+    if foreign_run:
+        description = f"is from another cluster: {foreign_run.judgement.why}"
+        not_reverted = shown.left_behind(foreign_run.entries, _lanes(foreign_run) or ())
+    elif any(claim.run == run for claim in known.brought):
+        description = "belongs to another cluster"
+    question = f"Run {run} {description}. Release its lease on {', '.join(nodes)}?"
     consent(question, yes=options.yes, environment=fleet.environment)
-    mine = lease.Lease(run, _next_epoch(known, run, 0), site.owner)
-    there = [site.nodes[name] for name in nodes]
-    lease.take(mine, there, site.on_nodes, quorate=())
-    everywhere = [*there, *(node for node in site.nodes.values() if node.name not in nodes)]
-    kept = lease.release(mine, everywhere, site.on_nodes)
-    given_up = tuple(name for name in nodes if name not in kept)
-    done = f"lease released; not reverted: {'; '.join(left)}" if left else "lease released"
-    return RunNoteReport(run, done, given_up, tuple(name for name in nodes if name in kept))
+    own_lease = lease.Lease(run, _next_epoch(known, run, 0), context.owner)
+    holders = [context.nodes[name] for name in nodes]
+    lease.take(own_lease, holders, context.on_nodes, quorate=())
+    all_nodes = [*holders, *(node for node in context.nodes.values() if node.name not in nodes)]
+    still_held = lease.release(own_lease, all_nodes, context.on_nodes)
+    released = tuple(name for name in nodes if name not in still_held)
+    message = f"lease released; not reverted: {'; '.join(not_reverted)}" if not_reverted else "lease released"
+    return RunNoteReport(run, message, released, tuple(name for name in nodes if name in still_held))
 
 
 def _next_epoch(known: Known, run: str, journalled: int) -> int:
-    return max([journalled, *(one.epoch for one in known.leases if one.run == run)]) + 1
+    return max([journalled, *(held.epoch for held in known.leases if held.run == run)]) + 1
 
 
 def _holders(site: RunContext, known: Known, found: KnownRun, *, dispensable: Sequence[str]) -> tuple[Node, ...]:
-    """Return the nodes that take part; every one that holds the lease has to be reached, but for the dispensable."""
+    """Return the reachable nodes of the run. Refuse if a lease holder is unreachable and not in *dispensable*."""
     unread = dict(known.unread)
-    away = [name for name in found.header.nodes if name in unread or name not in site.nodes]
-    missing = [name for name in away if name not in dispensable]
+    unreachable = [name for name in found.header.nodes if name in unread or name not in site.nodes]
+    missing = [name for name in unreachable if name not in dispensable]
     if missing:
-        why = unread.get(missing[0], "the node is not in hosts.toml")
+        reason = unread.get(missing[0], "the node is not in hosts.toml")
         raise Refused(
-            f"{missing[0]} holds the run's lease but is unreachable: {why}",
+            f"{missing[0]} holds the run's lease but is unreachable: {reason}",
             hint=f"an earlier process of this run may still be making changes on {missing[0]}; "
             "restore access to the node, or make sure that it is powered off",
         )
-    return tuple(site.nodes[name] for name in found.header.nodes if name not in away)
+    return tuple(site.nodes[name] for name in found.header.nodes if name not in unreachable)
 
 
 def _procedure(known: KnownRun) -> Procedure[Any]:
@@ -351,14 +368,14 @@ def _procedure(known: KnownRun) -> Procedure[Any]:
 
 
 def _lanes(known: KnownRun) -> tuple[Lane, ...] | None:
-    """Return the steps of a run; None where this version cannot tell."""
+    """Return the lanes of a run, or None if this version cannot rebuild them."""
     with contextlib.suppress(NotUnderstood, Refused, BadJournal):
         return runs.lanes_of(known.header, _procedure(known))
     return None
 
 
 def has_left_nothing(known: KnownRun) -> bool:
-    """Has a run left nothing half done and nothing set? No where this version cannot tell."""
+    """Check that a run left no half-done step and no temporary setting. False if this version cannot tell."""
     lanes = _lanes(known)
     return lanes is not None and shown.leaves_nothing(known.entries, lanes)
 
@@ -366,15 +383,15 @@ def has_left_nothing(known: KnownRun) -> bool:
 def _row(known: KnownRun) -> RunRow:
     header, ended, lanes = known.header, history(known.entries).ended, _lanes(known)
     steps: tuple[int, int | None] = len(ended), None
-    left, summary = 0, ""
+    not_reverted, summary = 0, ""
     if known.of_runbook:
         with contextlib.suppress(NotUnderstood):
             report: RunReport = of_runbooks("shown")(known)
-            summary, steps = report.summary, (sum(one.phase in PASSED for one in report.steps), len(report.steps))
+            summary, steps = report.summary, (sum(step.phase in PASSED for step in report.steps), len(report.steps))
     elif lanes is not None:
         summary = _summary(known, _procedure(known))
-        told = shown.told_steps(lanes, known.entries)
-        steps = sum(step.id in ended for step in told), len(told)
-        left = len(shown.left_behind(known.entries, lanes))
-    now = state(known.entries)
-    return RunRow(header.id, header.procedure, now, header.owner, header.started, steps, left, summary)
+        visible_steps = shown.told_steps(lanes, known.entries)
+        steps = sum(step.id in ended for step in visible_steps), len(visible_steps)
+        not_reverted = len(shown.left_behind(known.entries, lanes))
+    run_state = state(known.entries)
+    return RunRow(header.id, header.procedure, run_state, header.owner, header.started, steps, not_reverted, summary)

@@ -1,4 +1,4 @@
-"""From a command line to a fleet: which cluster is meant, which of its nodes, and is that allowed?"""
+"""Resolve and validate the cluster and the target nodes of a command line."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, TypeAlias
 from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM
 
-if TYPE_CHECKING:  # every --list comes here for Targets, and needs no inventory
+if TYPE_CHECKING:  # Every --list imports Targets from here, and needs no inventory.
     from pvefleet.core.inventory import ClusterEntry, Inventory, NodeEntry
 
 LOCAL = "pvefleet_local"
 """The Invoke setting that makes tasks act on the local node. tasks.py sets it for ``inv``."""
 CLUSTER = "PVEFLEET_CLUSTER"
-"""The variable that names the cluster which is meant where a command names no node."""
+"""The environment variable that selects the cluster if a command names no node."""
 _NODE = re.compile(r"\[?NODE(\.\.\.)?\]?")
 _HOST = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?\Z")
 
@@ -26,15 +26,15 @@ class Targets(StrEnum):
     """How many nodes a task acts on."""
 
     ANY = "any"
-    """Those that are named, else the whole cluster."""
+    """The named nodes; by default, the whole cluster."""
     NAMED = "named"
-    """Those that are named; there is no default."""
+    """The named nodes; there is no default."""
     ONE = "one"
-    """Exactly one node, and it has to be named."""
+    """Exactly one node, which must be named."""
     CLUSTERS = "clusters"
     """Every node of every cluster."""
     NONE = "none"
-    """No node at all: it runs here, and needs neither hosts.toml nor a cluster."""
+    """No node: the task runs locally and needs neither hosts.toml nor a cluster."""
 
 
 Select: TypeAlias = "Callable[[Inventory, Sequence[str]], tuple[NodeEntry, ...]]"
@@ -43,16 +43,18 @@ Select: TypeAlias = "Callable[[Inventory, Sequence[str]], tuple[NodeEntry, ...]]
 def choose(
     inventory: Inventory, hosts: str | None, targets: Targets, task: str, select: Select
 ) -> tuple[ClusterEntry, tuple[NodeEntry, ...]]:
-    """Return the cluster and the targets that *hosts* names, by ``-H`` or by words behind the task.
+    """Return the cluster and the targets that *hosts* selects; *hosts* is ``-H`` or the task's node arguments.
+
+    *task* is the task's usage line, such as ``cluster.join NODE...``.
 
     Raises:
-        UsageError: they are none, or the task takes others; *task* is what there is to type: ``cluster.join NODE...``.
+        UsageError: no node is selected, or the selection is not valid for the task.
     """
-    task, _, words = task.partition(" ")
+    task, _, arguments = task.partition(" ")
     if hosts is None or not hosts.strip():
         if hosts is not None or targets is not Targets.ANY:
             count = "exactly one node" if targets is Targets.ONE else "at least one node"
-            example = _NODE.sub(inventory.nodes[0].name, words) if inventory.nodes else words
+            example = _NODE.sub(inventory.nodes[0].name, arguments) if inventory.nodes else arguments
             hint = f"for example: {PROGRAM} {task} {example}"
             raise UsageError(f"{task} requires {count}, as an argument or with -H", hint=hint)
         cluster = default_cluster(inventory)
@@ -70,31 +72,34 @@ def choose(
 
 
 def with_unlisted(inventory: Inventory, hosts: str) -> tuple[Inventory, tuple[str, ...]]:
-    """Return hosts.toml with every node that *hosts* names beside those it lists, and their names.
+    """Return the inventory plus the nodes in *hosts* that it does not list, and the names of those nodes.
 
-    They are taken for nodes of the cluster that the other names belong to, or that is meant without any, and lead
-    nowhere: no connection may be tried.
+    They are added to the cluster of the other named nodes, or to the default cluster. They have no address, so no
+    connection to them may be attempted.
     """
     from pvefleet.core.inventory import Endpoint, NodeEntry, meant
 
     names = [name for given in hosts.split(",") if (name := given.strip())]
     groups = {group for group, _ in inventory.groups}
-    strange = [name for name in names if _HOST.match(name) and name not in groups and not meant(name, inventory.nodes)]
-    if not strange:
+    unlisted = [name for name in names if _HOST.match(name) and name not in groups and not meant(name, inventory.nodes)]
+    if not unlisted:
         return inventory, ()
     known = [entry.cluster for name in names for entry in meant(name, inventory.nodes)]
     cluster = known[0] if known else default_cluster(inventory).name
-    new = tuple(NodeEntry(name, name, cluster, Endpoint("", 0)) for name in dict.fromkeys(strange))
-    clusters = (replace(one, nodes=(*one.nodes, *new)) if one.name == cluster else one for one in inventory.clusters)
-    return replace(inventory, clusters=tuple(clusters)), tuple(entry.name for entry in new)
+    added = tuple(NodeEntry(name, name, cluster, Endpoint("", 0)) for name in dict.fromkeys(unlisted))
+    clusters = (
+        replace(listed, nodes=(*listed.nodes, *added)) if listed.name == cluster else listed
+        for listed in inventory.clusters
+    )
+    return replace(inventory, clusters=tuple(clusters)), tuple(entry.name for entry in added)
 
 
 def with_default(inventory: Inventory, name: str) -> Inventory:
-    """Return hosts.toml with the cluster called *name* as the default one; as it is, without a name."""
-    names = [one.name for one in inventory.clusters]
+    """Return the inventory with the cluster *name* as its default, or unchanged if *name* is empty."""
+    names = [cluster.name for cluster in inventory.clusters]
     if name and name not in names:
         raise UsageError(f"{CLUSTER}={name}: no such cluster in hosts.toml", hint=f"known clusters: {', '.join(names)}")
-    clusters = tuple(replace(one, default=one.name == name) for one in inventory.clusters)
+    clusters = tuple(replace(cluster, default=cluster.name == name) for cluster in inventory.clusters)
     return replace(inventory, clusters=clusters) if name else inventory
 
 

@@ -1,4 +1,4 @@
-"""``pvefleet`` with the options of ``fab``: for machines that reach the nodes by SSH."""
+"""The ``pvefleet`` program for workstations, which reach the nodes over SSH. It has the options of ``fab``."""
 
 from __future__ import annotations
 
@@ -14,22 +14,21 @@ from pvefleet.core.release import VERSION
 
 
 class Settings(fabric.Config):  # type: ignore[misc]
-    """What fabric.yaml says in a checkout."""
+    """The settings that fabric.yaml provides in a checkout."""
 
     @staticmethod
     def global_defaults() -> dict[str, Any]:
-        """Return the lowest layer of the settings."""
         defaults: dict[str, Any] = fabric.Config.global_defaults()
         defaults["tasks"]["executor_class"] = EXECUTOR
         defaults["load_ssh_configs"] = False
         return defaults
 
     def load_base_conf_files(self) -> None:
-        """Leave /etc/fabric.yaml, ~/.fabric.yaml and their like to ``fab``."""
+        """Ignore /etc/fabric.yaml, ~/.fabric.yaml and similar files, which configure ``fab``."""
 
 
 class SshProgram(Program, Fab):  # type: ignore[misc]
-    """Our command line over Fabric's."""
+    """The pvefleet command line on top of Fabric's."""
 
     def __init__(self, tasks: Callable[[], Collection]) -> None:
         # Fabric adds the versions of Paramiko and Invoke.

@@ -30,20 +30,20 @@ class FleetTask(TaskDefinition):
     """A task that prints its report and returns an exit code when it is called."""
 
     def _output(self, typed: dict[str, Any]) -> Output:
-        """Take out of the options what says how the report is printed."""
-        flags = [one for one in (Output.JSON, Output.HTML, Output.WIDE) if typed.pop(one, False)]
-        word = typed.pop("output", None)
+        """Remove the output options from *typed* and return the output format."""
+        flags = [flag for flag in (Output.JSON, Output.HTML, Output.WIDE) if typed.pop(flag, False)]
+        value = typed.pop("output", None)
         if self.json_alone:
             return Output.JSON
-        if word is None:
+        if value is None:
             return flags[0] if flags else Output.TABLES
-        if word in self.outputs:
-            return Output(word)
-        report_error(UsageError(f"invalid output format {word!r}: -o accepts {join_with_or(self.outputs)}"))
+        if value in self.outputs:
+            return Output(value)
+        report_error(UsageError(f"invalid output format {value!r}: -o accepts {join_with_or(self.outputs)}"))
         raise Exit(code=int(ExitCode.USAGE))
 
     def __call__(self, *args: Any, **kwargs: Any) -> IntEnum:
-        """Run the body, render what it returns, and return its exit code; some end the command line at once."""
+        """Run the task, print its report and return the exit code. A fatal exit code ends the command line at once."""
         from pvefleet.app.context import FleetContext
         from pvefleet.app.known_names import remember
         from pvefleet.app.poll_progress import shown_meanwhile
@@ -52,11 +52,11 @@ class FleetTask(TaskDefinition):
         output = self._output(kwargs)
         context, rest = args[0], args[1:]
         node = kwargs.pop(NODE_ARGUMENT, "") if self.names_node and not self._hands_node else ""
-        files = {name: kwargs.pop(name, None) for name in ("record", "replay", "offline", "watch")}
-        record, seconds = files["record"], files["watch"]
+        source_options = {name: kwargs.pop(name, None) for name in ("record", "replay", "offline", "watch")}
+        record, seconds = source_options["record"], source_options["watch"]
         with_executor = isinstance(context, FleetContext)
         if not with_executor:
-            context = self._on_this_node(context, files, kwargs, node)
+            context = self._on_this_node(context, source_options, kwargs, node)
         if record:
             context.fleet = replace(context.fleet, record=Path(record))
         context.as_json = output is Output.JSON
@@ -69,16 +69,18 @@ class FleetTask(TaskDefinition):
         reports: list[Any] = []
 
         def body() -> Any:
-            made = self.body(context, *rest, **kwargs)
-            made = made if options is None else _change(context, made, options, self)
-            reports[:] = [made]
-            return made
+            result = self.body(context, *rest, **kwargs)
+            result = result if options is None else _change(context, result, options, self)
+            reports[:] = [result]
+            return result
 
-        plans = bool(options and options["plan"])
-        quiet = self.unattended and not plans and not context.as_json
-        shown = body if quiet or context.as_json else shown_meanwhile(body, context.fleet)
+        plan_only = bool(options and options["plan"])
+        quiet = self.unattended and not plan_only and not context.as_json
+        with_progress = body if quiet or context.as_json else shown_meanwhile(body, context.fleet)
         with hangup_interrupts():
-            code = run(shown, context, seconds, output=output, lines=self.follows and not plans, quiet=quiet)
+            code = run(
+                with_progress, context, seconds, output=output, lines=self.follows and not plan_only, quiet=quiet
+            )
         context.fleet.close()
         if reports and context.fleet.cluster:
             remember(context.fleet.environment, context.fleet.cluster, reports[0])
@@ -88,7 +90,7 @@ class FleetTask(TaskDefinition):
         return code
 
     def _on_this_node(self, context: Any, files: Mapping[str, Any], typed: Mapping[str, Any], node: str) -> Any:
-        """Return a context for the node we stand on, or refuse: nothing else may run a native command here."""
+        """Return a context for the local node, or exit. Native commands must not run on any other local host."""
         from pvefleet.app.on_node import context_on_node
 
         try:
@@ -103,7 +105,7 @@ class FleetTask(TaskDefinition):
 def _change(context: Any, procedure: Any, options: dict[str, Any], task: FleetTask) -> Any:
     from pvefleet.app.change import ChangeOptions
 
-    wanted = ChangeOptions(
+    change_options = ChangeOptions(
         plan=bool(options["plan"]),
         yes=bool(options["yes"]),
         confirm=options["confirm"] or "",
@@ -112,7 +114,7 @@ def _change(context: Any, procedure: Any, options: dict[str, Any], task: FleetTa
         unattended=task.unattended,
         asks_to_apply=task.asks_to_apply,
     )
-    return dispatch_change(context.fleet, procedure, wanted)
+    return dispatch_change(context.fleet, procedure, change_options)
 
 
 def dispatch_change(fleet: Fleet, request: Any, options: ChangeOptions) -> Any:
@@ -137,10 +139,10 @@ def run(
     lines: bool = False,
     quiet: bool = False,
 ) -> IntEnum:
-    """Run *body*, render what it returns, and return the exit code; an expected error is told, not raised.
+    """Run *body*, print its report and return the exit code. An expected error is printed instead of raised.
 
-    With *lines* the report is the last of a series of JSON lines; with *quiet* it is printed only where something is
-    wrong.
+    *seconds* is the interval of ``--watch``, or None. With *lines*, the report is the last of a series of JSON lines.
+    With *quiet*, the report is only printed if its exit code is not 0.
     """
     try:
         if seconds is not None and output is Output.HTML:
@@ -167,10 +169,9 @@ def run(
 
 
 def _deliver(report: Any, fleet: Any, *, output: Output, lines: bool) -> IntEnum:
-    """Print a report, and return its exit code; where it could not be printed, one that does not say that all is well.
+    """Print a report and return its exit code. If printing fails, return an exit code that indicates a failure.
 
-    Whoever closes the pipe (head, grep -m1) has what they wanted: then the code says what became of the task, and of
-    nothing else.
+    A reader that closes the pipe (head, grep -m1) is not a failure: the exit code is then still the task's own.
     """
     from pvefleet.app.registry import page_of, view_of
     from pvefleet.views.present import present, present_page
@@ -183,20 +184,22 @@ def _deliver(report: Any, fleet: Any, *, output: Output, lines: bool) -> IntEnum
         else:
             present(report, view_of, output=output, one_line=lines, cluster=fleet.cluster, taken_at=now)
     except Undelivered as error:
-        why = error.message
+        message = error.message
     except (Exception, KeyboardInterrupt) as error:
         if not lines:
             raise
-        # A change is over by now: neither a traceback nor "interrupted" may look as if it was not.
+        # The change has already ended. A traceback or a plain "interrupted" would suggest that it has not.
         interrupted = isinstance(error, KeyboardInterrupt)
-        why = f"cannot show the result: {'interrupted' if interrupted else f'internal error: {error!r}'}"
+        message = f"cannot show the result: {'interrupted' if interrupted else f'internal error: {error!r}'}"
     else:
         return code
-    name = getattr(report, "id", "")
-    report_error(Undelivered(why, hint=f"show the outcome of the run: {PROGRAM} run.show {name}" if name else ""))
+    run_id = getattr(report, "id", "")
+    report_error(
+        Undelivered(message, hint=f"show the outcome of the run: {PROGRAM} run.show {run_id}" if run_id else "")
+    )
     return Undelivered.exit_code if code in NON_FATAL_CODES else code
 
 
 def fleet(**options: Any) -> Callable[[Callable[..., Any]], FleetTask]:
-    """Make a function a task that acts on a fleet; takes the options of :class:`TaskDefinition`."""
+    """Return a decorator that makes a function a task. It takes the options of :class:`TaskDefinition`."""
     return lambda body: FleetTask(body, **options)

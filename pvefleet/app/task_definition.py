@@ -79,10 +79,12 @@ class TaskDefinition(Task[Any]):
         help: dict[str, str] | None = None,
     ) -> None:
         parameters = self.argspec(body).parameters
-        told = targets in (Targets.ONE, Targets.NAMED)
-        self.places = (*positional, NODE_ARGUMENT) if told and NODE_ARGUMENT not in positional else tuple(positional)
+        needs_node = targets in (Targets.ONE, Targets.NAMED)
+        self.places = (
+            (*positional, NODE_ARGUMENT) if needs_node and NODE_ARGUMENT not in positional else tuple(positional)
+        )
         self._hands_node = NODE_ARGUMENT in parameters
-        self.names_node = NODE_ARGUMENT in self.places and (told or not self._hands_node)
+        self.names_node = NODE_ARGUMENT in self.places and (needs_node or not self._hands_node)
         super().__init__(
             body,
             name=name,
@@ -91,7 +93,7 @@ class TaskDefinition(Task[Any]):
             auto_shortflags=False,
             help=help or {},
         )
-        without_default = [name for name, one in parameters.items() if one.default is Parameter.empty]
+        without_default = [name for name, parameter in parameters.items() if parameter.default is Parameter.empty]
         self._needed = [name for name in without_default if name not in (*positional, *iterable)]
         self.targets = targets
         self.allow_unlisted = allow_unlisted
@@ -110,13 +112,13 @@ class TaskDefinition(Task[Any]):
         self.option_aliases = {"plan": "dry-run", **(aliases or {})}
 
     def get_arguments(self, ignore_unknown_help: bool | None = None) -> list[Argument]:
-        """Return the body's arguments and the common flags."""
-        # Invoke takes each text away with the first call.
+        """Return the function's arguments and the common options."""
+        # Invoke removes each help text when it uses it, so restore them for the next call.
         texts = dict(self.help)
         arguments = list(super().get_arguments(ignore_unknown_help))
         self.help = texts
         if self.names_node:
-            arguments = [one for one in arguments if one.name != NODE_ARGUMENT]
+            arguments = [option for option in arguments if option.name != NODE_ARGUMENT]
             arguments.insert(self.places.index(NODE_ARGUMENT), self._node_argument())
         if self.reads:
             arguments += [
@@ -151,7 +153,7 @@ class TaskDefinition(Task[Any]):
         return Argument(names=(NODE_ARGUMENT,), default="", help=text, positional=True)
 
     def check(self, typed: Mapping[str, Any]) -> None:
-        """Refuse a command line that lacks an option without a default: Invoke demands words alone."""
+        """Raise UsageError if a required option is missing. Invoke only enforces positional arguments."""
         for name in self._needed:
             if typed[name] is None:
                 hint = f"to list the options: {PROGRAM} {self.path} --help"
@@ -169,21 +171,21 @@ class TaskDefinition(Task[Any]):
 
     @property
     def outputs(self) -> tuple[Output, ...]:
-        """What ``-o`` takes."""
+        """The values that ``-o`` accepts."""
         return (Output.JSON, Output.WIDE, *[Output.NAME] * self.lists, *[Output.HTML] * self.pages)
 
 
 def usage(task: TaskDefinition) -> str:
-    """Return its path and its words, with brackets around those that may be left out: ``cluster.logs [NODE...]``."""
-    words = [task.path]
-    for place in task.get_arguments()[: len(task.places)]:
-        word = str(place.name).upper()
-        if place.name == NODE_ARGUMENT and task.names_node:
-            word = f"{word}{'' if task.targets is Targets.ONE else '...'}"
-            words.append(f"[{word}]" if task.targets is Targets.ANY else word)
+    """Return the task's name and positional arguments, with optional ones in brackets: ``cluster.logs [NODE...]``."""
+    parts = [task.path]
+    for argument in task.get_arguments()[: len(task.places)]:
+        label = str(argument.name).upper()
+        if argument.name == NODE_ARGUMENT and task.names_node:
+            label = f"{label}{'' if task.targets is Targets.ONE else '...'}"
+            parts.append(f"[{label}]" if task.targets is Targets.ANY else label)
         else:
-            words.append(word if place.value is None else f"[{word}]")
-    return " ".join(words)
+            parts.append(label if argument.value is None else f"[{label}]")
+    return " ".join(parts)
 
 
 def _flag(name: str, text: str) -> Argument:
@@ -196,9 +198,9 @@ def join_with_or(items: Sequence[str]) -> str:
 
 
 def check_typed(arguments: Mapping[str, Any]) -> None:
-    """Refuse what can be neither sent nor counted: bytes that are no text, numbers of thousands of digits.
+    """Reject arguments that are not valid UTF-8, or that contain a number too long to convert.
 
-    ``command`` is for a shell, which may have such numbers.
+    ``command`` is passed to a shell, so it may contain such numbers.
     """
     for name, value in arguments.items():
         for text in value if isinstance(value, list) else [value]:

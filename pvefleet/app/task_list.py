@@ -1,4 +1,4 @@
-"""The tasks as ``pvefleet --list`` shows them: by group and subject, no list longer than a screen."""
+"""The content of ``pvefleet --list`` and of a task's help. Tasks are grouped so that each list fits on a screen."""
 
 from __future__ import annotations
 
@@ -30,17 +30,17 @@ SUBJECTS = {
     },
     "ha": {"rules": "rules groups add-rule set-rule remove-rule add-group set-group remove-group"},
 }
-"""Tasks of a group that are not for every day, by what they are about."""
+"""The less frequently used tasks of a group, by subject. Each subject has its own list."""
 
 
 @dataclass(frozen=True, slots=True)
 class TaskListReport:
-    """Tasks that there are.
+    """A list of tasks.
 
     Attributes:
-        tasks: each with what it does, those for every day first.
-        groups: what else has a list: groups with what they are about, or a group's subjects with their tasks.
-        program: what an operator types before them.
+        tasks: each task with its description, the everyday tasks first.
+        groups: the further lists: groups with their descriptions, or the subjects of a group with their tasks.
+        program: the name of the program, as the operator types it.
         exit_code: 0.
     """
 
@@ -52,12 +52,12 @@ class TaskListReport:
 
 @dataclass(frozen=True, slots=True)
 class TaskHelpReport:
-    """One task.
+    """The help of one task.
 
     Attributes:
-        usage: what to type.
-        text: its docstring.
-        options: each with what it is for.
+        usage: the task's name and positional arguments.
+        text: the lines of the task's docstring.
+        options: each option with its help text.
         exit_code: 0.
     """
 
@@ -76,24 +76,28 @@ def merged_collection(main: ModuleType, modules: Sequence[ModuleType]) -> Collec
 
 
 def task_list(every: Collection, name: str = "") -> TaskListReport:
-    """Return the groups, or what is in the group or the subject called so.
+    """Return the tasks of the group or subject *name*, or the list of groups if *name* is empty.
 
     Raises:
-        UsageError: there is none.
+        UsageError: there is no such group or subject.
     """
     if not name:
-        own = tuple((task, helpline(one) or "") for task, one in every.tasks.items())
-        return TaskListReport(own, tuple((group, helpline(one) or "") for group, one in every.collections.items()))
-    found = lists(every)
-    if name not in found:
-        near = get_close_matches(name, found, 1)
-        raise UsageError(f"unknown command group {name!r}", hint=f"did you mean {near[0]}?" if near else "")
-    beside = SUBJECTS.get(name, {}).items()
-    return TaskListReport(tuple(found[name].items()), tuple((one, tasks.replace(" ", ", ")) for one, tasks in beside))
+        top_level = tuple((task, helpline(definition) or "") for task, definition in every.tasks.items())
+        return TaskListReport(
+            top_level, tuple((group, helpline(collection) or "") for group, collection in every.collections.items())
+        )
+    groups = lists(every)
+    if name not in groups:
+        similar = get_close_matches(name, groups, 1)
+        raise UsageError(f"unknown command group {name!r}", hint=f"did you mean {similar[0]}?" if similar else "")
+    subjects = SUBJECTS.get(name, {}).items()
+    return TaskListReport(
+        tuple(groups[name].items()), tuple((subject, tasks.replace(" ", ", ")) for subject, tasks in subjects)
+    )
 
 
 def show_list(every: Collection, name: str, program: str) -> NoReturn:
-    """Print what is in the group or the subject called so, or the groups where *name* is empty, and end."""
+    """Print the result of :func:`task_list` and exit."""
     try:
         show(replace(task_list(every, name), program=program))
     except UsageError as error:
@@ -104,9 +108,9 @@ def show_list(every: Collection, name: str, program: str) -> NoReturn:
 
 def task_help(task: Task[Any], context: ParserContext) -> TaskHelpReport:
     """Return the help of *task*, with the name that the program was started with in its commands."""
-    places = [str(argument.name).upper() for argument in context.positional_args]
+    positional = [str(argument.name).upper() for argument in context.positional_args]
     return TaskHelpReport(
-        usage(task) if isinstance(task, TaskDefinition) else " ".join([str(context.name), *places]),
+        usage(task) if isinstance(task, TaskDefinition) else " ".join([str(context.name), *positional]),
         tuple(with_program_name(getdoc(task) or "").splitlines()),
         tuple((_synopsis(option), with_program_name(option.help or "")) for option in context.args.values()),
     )
@@ -129,16 +133,16 @@ def show(page: object) -> None:
 
 
 def lists(every: Collection) -> dict[str, dict[str, str]]:
-    """Return the tasks of each group and subject, with what they do."""
+    """Return the tasks of each group and subject, with their descriptions."""
     subjects = {
         f"{group}.{task}": subject
-        for group, about in SUBJECTS.items()
-        for subject, tasks in about.items()
+        for group, group_subjects in SUBJECTS.items()
+        for subject, tasks in group_subjects.items()
         for task in tasks.split()
     }
-    found: dict[str, dict[str, str]] = {name: {} for name in (*every.collections, *subjects.values())}
+    groups: dict[str, dict[str, str]] = {name: {} for name in (*every.collections, *subjects.values())}
     for task in every.task_names:
         group, dot, _ = task.rpartition(".")
         if dot:
-            found[subjects.get(task, group)][task] = helpline(every[task]) or ""
-    return found
+            groups[subjects.get(task, group)][task] = helpline(every[task]) or ""
+    return groups

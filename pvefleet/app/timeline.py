@@ -1,4 +1,4 @@
-"""``run.report``: a run's journal, and what the nodes' own journals say of the same time."""
+"""``run.report``: a run's journal, combined with the quorum changes that the nodes logged during the run."""
 
 from __future__ import annotations
 
@@ -14,29 +14,29 @@ _SECONDS = 15.0
 
 
 def report_run(fleet: Fleet, run: str) -> TimelineReport | RunNoteReport:
-    """Return the timeline of one run; of the newest where none is named."""
+    """Return the timeline of a run; by default, of the newest run."""
     known = run_meant(fleet, run)
     if isinstance(known, RunNoteReport):
         return known
     report = shown_run(site_of(fleet), known)
     began = moment(known.header.started)
-    ended = max([began, *(moment(one.at) for one in known.entries)])
+    ended = max([began, *(moment(entry.at) for entry in known.entries)])
     argv = quorum_history.command(ended + 1)
-    said = fleet.fan_out(lambda node: node.run(argv, timeout=_SECONDS).text, nodes=fleet.nodes, seconds=_SECONDS)
+    outcomes = fleet.fan_out(lambda node: node.run(argv, timeout=_SECONDS).text, nodes=fleet.nodes, seconds=_SECONDS)
     return TimelineReport(
         cluster=report.cluster,
         run=report,
         seconds=ended - began,
         spans=tuple(spans(known.entries, {step.id: step.title for step in report.steps}, began)),
-        quorum=tuple(NodeQuorum(one.node, spells(one.value or "", began)) for one in said),
+        quorum=tuple(NodeQuorum(outcome.node, spells(outcome.value or "", began)) for outcome in outcomes),
     )
 
 
 def spells(journal: str, began: int) -> tuple[QuorumSpell, ...]:
-    """Return how things stood at the beginning, and each change since; of one second the last."""
+    """Return the quorum state at the time *began* and each later change. Within one second, the last change wins."""
     latest = {max(0, at - began): (quorate, members) for at, quorate, members in quorum_history.changes(journal)}
-    found: list[QuorumSpell] = []
+    periods: list[QuorumSpell] = []
     for since, (quorate, members) in latest.items():
-        if not found or (found[-1].quorate, found[-1].members) != (quorate, members):
-            found.append(QuorumSpell(since, quorate, members))
-    return tuple(found)
+        if not periods or (periods[-1].quorate, periods[-1].members) != (quorate, members):
+            periods.append(QuorumSpell(since, quorate, members))
+    return tuple(periods)

@@ -1,4 +1,4 @@
-"""What a command that nobody attends tells once: what stays as it is would else come by mail every night."""
+"""Report a persistent finding of an unattended command only once, so that cron does not mail it every night."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ from pvefleet.views.present import present_aside
 
 
 def tell_once(folder: Path, procedure: Procedure[Any], report: PlanReport) -> None:
-    """Print the findings of a plan that are told once and were not there the last time. *folder* remembers them."""
+    """Print the evidence of the report-once findings that is new since the last run. *folder* stores that state."""
     if not procedure.told_once:
         return
     path = folder / "-".join(filter(None, (report.cluster, procedure.name, procedure.repeated_as)))
     known: set[str] = set()
     with suppress(OSError):
         known.update(path.read_text("utf-8", "replace").splitlines())
-    found = [one for one in report.findings if one.code in procedure.told_once]
-    for one in found:
-        if new := [line for line in one.evidence if line not in known]:
-            present_aside(f"{one.message} ({one.code}, reported only once): {'; '.join(new)}")
-    lines = {line for one in found for line in one.evidence}
+    findings = [finding for finding in report.findings if finding.code in procedure.told_once]
+    for finding in findings:
+        if new := [line for line in finding.evidence if line not in known]:
+            present_aside(f"{finding.message} ({finding.code}, reported only once): {'; '.join(new)}")
+    lines = {line for finding in findings for line in finding.evidence}
     if lines != known:
         with suppress(OSError):
             folder.mkdir(parents=True, exist_ok=True)

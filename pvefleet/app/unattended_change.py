@@ -60,20 +60,22 @@ def close_stale_run(fleet: Fleet, name: str, options: ChangeOptions, *, skip: Co
 
     The runs in *skip* were tried before and are ignored.
     """
-    site = site_of(fleet)
-    known = copies.look(site)
-    for one in known.runs:
-        run, now = one.header.id, state(one.entries)
-        if run in skip or one.judgement.whose is not Whose.OURS:
+    context = site_of(fleet)
+    known = copies.look(context)
+    for candidate in known.runs:
+        run_id, run_state = candidate.header.id, state(candidate.entries)
+        if run_id in skip or candidate.judgement.whose is not Whose.OURS:
             continue
-        broken_off = now is RunState.RUNNING and copies.broken_off(site.folder, run)
-        same = broken_off and one.header.procedure == name
-        ended = broken_off or now in (RunState.STUCK, RunState.STOPPED)
-        missed = one.closed and any(lease.run == run for lease in known.leases)
-        if same or missed or (ended and has_left_nothing(one)):
-            clean_run(fleet, run, replace(options, yes=True), ended=True)
+        killed = run_state is RunState.RUNNING and copies.broken_off(context.folder, run_id)
+        same_procedure = killed and candidate.header.procedure == name
+        ended = killed or run_state in (RunState.STUCK, RunState.STOPPED)
+        stale_lease = candidate.closed and any(lease.run == run_id for lease in known.leases)
+        if same_procedure or stale_lease or (ended and has_left_nothing(candidate)):
+            clean_run(fleet, run_id, replace(options, yes=True), ended=True)
             present_aside(
-                f"released the stale lease of finished run {run}" if missed else f"closed interrupted run {run}"
+                f"released the stale lease of finished run {run_id}"
+                if stale_lease
+                else f"closed interrupted run {run_id}"
             )
-            return run
+            return run_id
     return ""

@@ -1,4 +1,4 @@
-"""``cluster.expected N --hold``: the votes are set anew whenever a reload of corosync has dropped them."""
+"""``cluster.expected N --hold``: set expected votes again whenever a corosync reload has reset them."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from pvefleet.fleet.skipped_node import among
 from pvefleet.views.present import present_aside
 
 _EVERY = 2.0
-"""Seconds between two looks at those who are left."""
+"""Seconds between polls of the remaining nodes."""
 _TRIES = 5
-"""So many times in a row setting the votes anew may be refused: whoever is being reloaded may look ill for a moment."""
+"""The limit of consecutive refusals. A node may briefly look unhealthy while corosync reloads."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeptVotes(RepeatedChange):
-    """Expected votes that are held for as long as the command runs."""
+    """A request to hold expected votes for as long as the command runs."""
 
     procedure: Expected
 
@@ -34,11 +34,11 @@ class KeptVotes(RepeatedChange):
 
 
 def keep(fleet: Fleet, held: KeptVotes, options: ChangeOptions) -> Any:
-    """Set the votes, and then again whenever they are dropped, each time with new evidence that the others are down.
+    """Set expected votes, and set them again after each reset, with new evidence that the other nodes are down.
 
-    What an operator has stated of them has to hold for as long as this runs. It ends by itself once one of them is
-    back, and with an error where they are not proven down any more, or one has been back between two looks: a node that
-    is cut off again is as silent as one that is off, and what was stated of it is no longer true.
+    The operator's statements must remain true while this runs. It ends normally when an offline node rejoins. It ends
+    with an error if the nodes are no longer confirmed down, or if one of them rejoined between two polls: a node that
+    is isolated again looks the same as one that is off, but the statement about it is no longer true.
     """
     first = change(fleet, held.procedure, options)
     if options.plan or first.exit_code:
@@ -52,31 +52,31 @@ def _reports(fleet: Fleet, procedure: Expected, options: ChangeOptions, first: A
     yield first
     facts = fleet.facts(Section.EVIDENCE)
     names = expected.present(facts)
-    since = {name: departure.died_at(facts, name) for name in expected.absent(facts)}
-    left = among(fleet, replace(facts, nodes=tuple(node for node in facts.nodes if node.name in names)))
+    offline_since = {name: departure.died_at(facts, name) for name in expected.absent(facts)}
+    survivors = among(fleet, replace(facts, nodes=tuple(node for node in facts.nodes if node.name in names)))
     present_aside(f"holding expected votes at {procedure.votes} on {', '.join(names)}; press Ctrl-C to stop")
-    tries = 0
+    refusals = 0
     while True:
         fleet.environment.pause(_EVERY)
-        facts = left.facts(Section.EVIDENCE)
-        if back := [name for name in expected.present(facts) if name not in names]:
-            present_aside(f"stopped holding expected votes: {', '.join(back)} rejoined the cluster")
+        facts = survivors.facts(Section.EVIDENCE)
+        if rejoined := [name for name in expected.present(facts) if name not in names]:
+            present_aside(f"stopped holding expected votes: {', '.join(rejoined)} rejoined the cluster")
             return
         if not expected.dropped(facts, votes=procedure.votes):
-            tries = 0
+            refusals = 0
             continue
-        for name, when in since.items():
-            away = departure.still_away(facts, lost=name, since=when or 0)
-            if not away.met:
+        for name, departure_time in offline_since.items():
+            verdict = departure.still_away(facts, lost=name, since=departure_time or 0)
+            if not verdict.met:
                 hint = f"check the cluster before you continue: {PROGRAM} cluster.status"
-                raise Refused(f"stopped holding expected votes: {away.why}", hint=hint)
+                raise Refused(f"stopped holding expected votes: {verdict.why}", hint=hint)
         try:
-            again = change(fleet, procedure, options)
+            report = change(fleet, procedure, options)
         except PvefleetError:
-            tries += 1
-            if tries == _TRIES:
+            refusals += 1
+            if refusals == _TRIES:
                 raise
             continue
-        yield again
-        if again.exit_code:
+        yield report
+        if report.exit_code:
             return

@@ -1,6 +1,7 @@
-"""``cluster.expected N``: quorum for those who are left, once everybody who is away is proven down.
+"""``cluster.expected N``: restore quorum on the remaining nodes, after all offline nodes are confirmed down.
 
-It lasts until the next reload or restart of corosync. Undoing it is such a reload, and only once everybody is back.
+The setting lasts until corosync is reloaded or restarted. The undo is such a reload, and requires that all nodes are
+back.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from pvefleet.facts.section import Section
 
 _COMMAND_SECONDS = 10.0
 _LOCK_SECONDS = 60
-"""Proxmox VE stops whatever works under one of its locks after so many seconds."""
+"""Proxmox VE aborts any operation that holds one of its cluster locks for this many seconds."""
 
 _EXPECT = f"""\
 set -u
@@ -34,8 +35,8 @@ age() {{ echo "$(($(date +%s) - $(timeout 5 stat -c %Y "$lock" 2>/dev/null || da
 made=$(timeout 5 stat -c %Y "$lock" 2>/dev/null)
 corosync-quorumtool -e "$1" || exit
 [ -n "$made" ] || exit 0
-# pvecm delnode cannot give its lock up where its own reload has cost quorum; without quorum nobody can have taken it
-# since. It keeps the next delnode out for two minutes.
+# pvecm delnode cannot release its lock if its own reload has cost quorum. Without quorum, no other process can have
+# taken the lock since. The stale lock would block the next delnode for two minutes.
 until [ "$(age)" -ge {_LOCK_SECONDS} ] || {{ [ "$2" = alone ] && ! pgrep -x pvecm >/dev/null; }}; do sleep 1; done
 tries=40
 while [ "$(timeout 5 stat -c %Y "$lock" 2>/dev/null)" = "$made" ] && ! timeout 5 rmdir "$lock" 2>/dev/null; do
@@ -48,7 +49,7 @@ done
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """What the plan rests on: who is left, who is away, votes expected before, and seconds until quorum is due."""
+    """The online and offline nodes, the previous expected votes and quorum state, and the timeout for quorum."""
 
     present: tuple[str, ...]
     absent: tuple[str, ...]
@@ -59,7 +60,7 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class Expected(Procedure[Premise]):
-    """Expect fewer votes. *off* has, for each node that no BMC can prove off, how it is known that it is."""
+    """Lower expected votes. *off* says how each node is known to be off, if no BMC can confirm it."""
 
     name: ClassVar[str] = "cluster.expected"
     reads: ClassVar[frozenset[Section]] = frozenset({Section.HA, Section.EVIDENCE})
@@ -71,25 +72,22 @@ class Expected(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return f"set expected votes to {self.votes}"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} cluster.status"
 
     @property
     def operator_statements(self) -> Mapping[str, OperatorStatement]:
-        """What the operator states of each node."""
         return {node: OperatorStatement(sentence(node), how) for node, how in self.off}
 
     def confirmation_text(self, premise: Premise | None) -> str:  # noqa: ARG002
-        """What has to be typed: that the nodes are off, or the number where their BMCs prove it."""
+        """Return the statement that the nodes are off, or the number of votes if their BMCs confirm it."""
         return ", ".join(sentence(node) for node, _ in self.off) or f"expected {self.votes}"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield every doubt about the absent nodes, and a number that corosync would refuse."""
+        """Yield a finding for each doubt about an offline node, and for a number that corosync would reject."""
         yield from expected.expected_findings(facts, self.votes)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
@@ -106,15 +104,14 @@ class Expected(Procedure[Premise]):
         return (*lines, f"worst case: split brain and data loss if any of these nodes still runs: {offline}")
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        """Return who is left, who is away, and what was expected."""
         status, timers = expected.view(facts), cluster_timers(facts)
         if status is None or timers is None:
             raise Refused("could not read the corosync membership on any node")
-        here, away = expected.present(facts), expected.absent(facts)
-        return Premise(here, away, status.expected_votes, status.quorate, timers.rejoin)
+        present, absent = expected.present(facts), expected.absent(facts)
+        return Premise(present, absent, status.expected_votes, status.quorate, timers.rejoin)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the one step; its undo is the reload that makes corosync add up the nodelist again."""
+        """Yield the only step. Its undo reloads corosync, which recalculates expected votes from the nodelist."""
         yield Lane(
             (
                 Step(
@@ -151,7 +148,6 @@ class Expected(Procedure[Premise]):
         )
 
     def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:  # noqa: ARG002
-        """What the operator has to know and do from now on."""
         away = ", ".join(node for node, _ in self.off) or "the offline nodes"
         return (
             "Expected votes are reset when corosync is reloaded or restarted, which any change to corosync.conf "
@@ -165,7 +161,7 @@ class Expected(Procedure[Premise]):
 
 @dataclass(frozen=True, slots=True)
 class RestorePremise:
-    """What the plan rests on: all nodes, the sum of their votes and the QDevice's, and seconds that it may take."""
+    """The online nodes, the total votes of all nodes and the QDevice, and the timeout in seconds."""
 
     present: tuple[str, ...]
     configured: int
@@ -174,7 +170,7 @@ class RestorePremise:
 
 @dataclass(frozen=True, slots=True)
 class RestoreExpected(Procedure[RestorePremise]):
-    """Let corosync add up the nodelist again."""
+    """Make corosync recalculate expected votes from the nodelist."""
 
     name: ClassVar[str] = "cluster.expected-restore"
     reads: ClassVar[frozenset[Section]] = frozenset()
@@ -183,25 +179,21 @@ class RestoreExpected(Procedure[RestorePremise]):
 
     @property
     def summary(self) -> str:
-        """What it does."""
         return "restore expected votes to the total of all nodes"
 
     @property
     def nothing_to_do_reason(self) -> str:
-        """Why nothing has to be done, where there is no step."""
         return "expected votes already equal the total of all nodes"
 
     @property
     def next_command(self) -> str:
-        """What comes next."""
         return f"{PROGRAM} cluster.status"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
-        """Nothing: what has to hold is the step's gate."""
+        """Yield nothing: the step's gate checks all preconditions."""
         yield from ()
 
     def premise(self, facts: ClusterFacts) -> RestorePremise:
-        """Return the nodes and their votes."""
         configured, timers = expected.configured_votes(facts), cluster_timers(facts)
         if configured is None or timers is None:
             raise Refused("could not read the configured votes from corosync.conf on any node")
@@ -211,12 +203,11 @@ class RestoreExpected(Procedure[RestorePremise]):
         return RestorePremise(expected.present(facts), configured, timers.rejoin)
 
     def lanes(self, premise: RestorePremise) -> Iterator[Lane]:
-        """Yield the one step."""
         yield Lane((restore_step(premise.present[0], premise.configured, premise.present, premise.within),))
 
 
 def restore_step(node: str, votes: int, present: tuple[str, ...], within: float) -> Step:
-    """Return the step that reloads corosync's configuration on *node*, so that it adds up the nodelist again."""
+    """Return the step that reloads corosync on *node*, which recalculates expected votes from the nodelist."""
     return Step(
         id="restore-expected",
         title=f"reload corosync to restore expected votes to {votes}",

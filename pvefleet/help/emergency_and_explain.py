@@ -1,4 +1,4 @@
-"""``emergency`` and ``explain``: what to type, and what a finding means, without asking any node."""
+"""``emergency`` and ``explain``: list the emergency commands and describe finding codes. No node is contacted."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pvefleet.findings.kind import Kind
 
 @dataclass(frozen=True, slots=True)
 class EmergencyCommand:
-    """A command, and what it is for."""
+    """A command and its purpose."""
 
     command: str
     purpose: str
@@ -40,10 +40,10 @@ _FOR_AN_EMERGENCY = tuple(
 
 @dataclass(frozen=True, slots=True)
 class EmergencyReport:
-    """What to type when something is wrong.
+    """The commands for an emergency.
 
     Attributes:
-        commands: the first ones to think of.
+        commands: the commands to consider first.
         exit_code: 0.
     """
 
@@ -53,15 +53,15 @@ class EmergencyReport:
 
 @dataclass(frozen=True, slots=True)
 class ExplainedKind:
-    """One kind of finding.
+    """The description of one finding code.
 
     Attributes:
-        code: its code.
-        name: what it is, in a few words.
-        severity: how bad it is.
-        acceptable: may an operator take the risk by name (``--accept``)?
-        meaning: what it means for the cluster.
-        fix: what to do; SUBJECT stands for what a finding is about, other words in capitals for what it names.
+        code: the finding code.
+        name: a short description.
+        severity: the severity of the finding.
+        acceptable: whether an operator can accept the risk with ``--accept``.
+        meaning: what the finding means for the cluster.
+        fix: what to do. SUBJECT stands for the finding's subject, and other uppercase words for values in the finding.
         commands: the command lines that *fix* contains, in order.
     """
 
@@ -76,10 +76,10 @@ class ExplainedKind:
 
 @dataclass(frozen=True, slots=True)
 class ExplainReport:
-    """What was asked about.
+    """The descriptions of the requested finding codes.
 
     Attributes:
-        kinds: every kind of finding whose code is that, or begins so.
+        kinds: each kind of finding whose code equals or starts with the requested text.
         exit_code: 0.
     """
 
@@ -88,16 +88,16 @@ class ExplainReport:
 
 
 def explained(code: str) -> ExplainReport:
-    """Return what there is to say of the findings whose code begins so.
+    """Return the descriptions of the findings whose code starts with *code*.
 
     Raises:
-        UsageError: there is none.
+        UsageError: no code matches.
     """
-    asked = code.strip().upper()
-    kinds = [kind for kind in CATALOGUE if asked and kind.startswith(asked)]
+    prefix = code.strip().upper()
+    kinds = [kind for kind in CATALOGUE if prefix and kind.startswith(prefix)]
     if not kinds:
-        near = get_close_matches(asked, CATALOGUE, 1)
-        hint = f"did you mean {near[0]}?" if near else f"a prefix lists all matching codes: {PROGRAM} explain QUO"
+        similar = get_close_matches(prefix, CATALOGUE, 1)
+        hint = f"did you mean {similar[0]}?" if similar else f"a prefix lists all matching codes: {PROGRAM} explain QUO"
         raise UsageError(f"unknown finding code {code!r}", hint=hint)
     return ExplainReport(tuple(map(_explained, kinds)))
 

@@ -1,4 +1,4 @@
-"""Text of ``emergency`` and ``explain``."""
+"""Print the help pages, the completion scripts, and the reports of ``emergency`` and ``explain``."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def print_task_list(report: TaskListReport, console: Console) -> None:
 
 
 def print_task_help(report: TaskHelpReport, console: Console) -> None:
-    """Print what to type, the task's text and its options."""
+    """Print the usage line, description and options of a task."""
     console.print(f"Usage: {PROGRAM} {report.usage} [OPTIONS]\n")
     for line in report.text:
         console.print(f"  {line}".rstrip(), soft_wrap=True)
@@ -86,7 +86,7 @@ def print_task_help(report: TaskHelpReport, console: Console) -> None:
 
 
 def _print_named(console: Console, *tables: Sequence[tuple[str, str]]) -> None:
-    """Print names with their texts, all of them in the same columns, and an empty line after each table."""
+    """Print tables of names and descriptions with shared column widths, and an empty line after each table."""
     width = max(len(name) for rows in tables for name, _ in rows)
     console.width = min(console.width, _WIDEST)
     for rows in filter(None, tables):
@@ -96,13 +96,13 @@ def _print_named(console: Console, *tables: Sequence[tuple[str, str]]) -> None:
 
 
 def print_completion(report: CompletionReport, console: Console) -> None:
-    """Print what a shell reads, as it is."""
+    """Print the completion script without wrapping its lines."""
     for line in report.script:
         console.print(Text(line), soft_wrap=True)
 
 
 def print_explained(report: ExplainReport, console: Console) -> None:
-    """Print one kind of finding whole, several in a line each."""
+    """Print a single finding code in full, or several codes with one line each."""
     if len(report.kinds) > 1:
         rows: list[list[Cell]] = [[(kind.code, _STYLE[kind.severity]), kind.name] for kind in report.kinds]
         print_rows([Column("CODE"), Column("FINDING")], rows, console)

@@ -1,4 +1,4 @@
-"""``node.power``: reads a node's power, or cuts it once the operator has typed the text for it."""
+"""``node.power status`` and ``off``: read a node's power state, or power it off after a typed confirmation."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _ACTIONS = ("status", "off")
 
 
 def power(fleet: Fleet, action: str, *, confirm: str, plan: bool) -> PowerReport:
-    """Read the power of the one target, or cut it: *action* is ``status`` or ``off``."""
+    """Read the power state of the target node, or power it off. *action* is ``status`` or ``off``."""
     if action not in _ACTIONS:
         raise UsageError(f"invalid action {action!r}: node.power accepts {' or '.join(_ACTIONS)}")
     (entry,) = fleet.targets
@@ -32,59 +32,61 @@ def power(fleet: Fleet, action: str, *, confirm: str, plan: bool) -> PowerReport
     if action == "status":
         with fleet.waits.answers([f"the BMC of {entry.name}"]):
             reading = bmc.status()
-        found = tuple(rules.findings(entry, reading, ()))
+        findings = tuple(rules.findings(entry, reading, ()))
         return PowerReport(
-            fleet.cluster, entry.name, entry.pve_name, bmc.where, PowerOutcome.READ, (reading,), findings=found
+            fleet.cluster, entry.name, entry.pve_name, bmc.where, PowerOutcome.READ, (reading,), findings=findings
         )
     return _off(fleet, entry, bmc, confirm=confirm, plan=plan)
 
 
 def _off(fleet: Fleet, entry: NodeEntry, bmc: Bmc, *, confirm: str, plan: bool) -> PowerReport:
-    first = bmc.status()
+    first_reading = bmc.status()
     facts = fleet.facts()
-    if first.power is Power.OFF:
-        power_off.let_pass(first, clock=fleet.environment.monotonic, pause=fleet.environment.pause)
-    report = _planned(fleet, entry, bmc, facts, (first, power_off.read(bmc, fleet.environment.monotonic)))
+    if first_reading.power is Power.OFF:
+        power_off.let_pass(first_reading, clock=fleet.environment.monotonic, pause=fleet.environment.pause)
+    report = _planned(fleet, entry, bmc, facts, (first_reading, power_off.read(bmc, fleet.environment.monotonic)))
     if plan or report.outcome is PowerOutcome.ALREADY:
         return report
     present_plan(report, view_of)
-    against = [one for one in report.findings if not one.acceptable]
-    if against:
-        raise Refused(f"refused, no changes were made: {against[0].message}", hint=against[0].fix)
+    blockers = [finding for finding in report.findings if not finding.acceptable]
+    if blockers:
+        raise Refused(f"refused, no changes were made: {blockers[0].message}", hint=blockers[0].fix)
     environment = fleet.environment
     typed_text(report.confirmation, f"power off {entry.name}", confirm=confirm, environment=environment)
     leave_note(fleet, facts, entry.name, f"powering off {entry.pve_name} through its BMC")
-    cut = power_off.power_off(bmc, clock=environment.monotonic, pause=environment.pause)
-    leave_note(fleet, facts, entry.name, f"powering off {entry.pve_name}: {cut.outcome.value}")
-    readings = (*report.readings, *cut.readings)
-    return replace(report, outcome=cut.outcome, readings=readings, confirmation="", note=cut.note)
+    result = power_off.power_off(bmc, clock=environment.monotonic, pause=environment.pause)
+    leave_note(fleet, facts, entry.name, f"powering off {entry.pve_name}: {result.outcome.value}")
+    readings = (*report.readings, *result.readings)
+    return replace(report, outcome=result.outcome, readings=readings, confirmation="", note=result.note)
 
 
 def _planned(
     fleet: Fleet, entry: NodeEntry, bmc: Bmc, facts: ClusterFacts, readings: tuple[PowerReading, ...]
 ) -> PowerReport:
-    viewers, needed = rules.quorate_viewers(facts, entry), rules.quorum_needs(facts, entry)
-    found = tuple(rules.findings(entry, readings[-1], viewers, needed=needed, run=_run_on(fleet, entry)))
-    already = power_off.proven_off(list(readings)) and not viewers and all(one.acceptable for one in found)
+    viewers, needed_for_quorum = rules.quorate_viewers(facts, entry), rules.quorum_needs(facts, entry)
+    findings = tuple(rules.findings(entry, readings[-1], viewers, needed=needed_for_quorum, run=_run_on(fleet, entry)))
+    already_off = (
+        power_off.proven_off(list(readings)) and not viewers and all(finding.acceptable for finding in findings)
+    )
     return PowerReport(
         cluster=fleet.cluster,
         node=entry.name,
         pve_name=entry.pve_name,
         bmc=bmc.where,
-        outcome=PowerOutcome.ALREADY if already else PowerOutcome.WOULD,
+        outcome=PowerOutcome.ALREADY if already_off else PowerOutcome.WOULD,
         readings=readings,
         member=viewers,
         guests=rules.guests_of(facts, entry),
-        confirmation="" if already else rules.confirmation(entry, viewers, needed),
+        confirmation="" if already_off else rules.confirmation(entry, viewers, needed_for_quorum),
         note=""
         if facts.responding_nodes
         else f"no node could be read, so it is unknown whether {entry.name} is a cluster member",
-        findings=found,
+        findings=findings,
     )
 
 
 def _run_on(fleet: Fleet, entry: NodeEntry) -> str:
-    """Return the run whose lease covers the node, by what any node and this machine know; empty where there is none."""
+    """Return the ID of the open run that includes the node, or an empty string. Reads local and remote journals."""
     known = copies.look(site_of(fleet))
     changes = (run for run in known.runs if not (run.closed or run.of_runbook))
     return next((run.header.id for run in changes if entry.name in run.header.nodes), "")

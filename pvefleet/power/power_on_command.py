@@ -1,7 +1,7 @@
-"""``node.power on`` and ``cycle``: a node comes back only where it can do no harm.
+"""``node.power on`` and ``cycle``: power a node on only if its return is safe.
 
-A cycle passes all that a cut has to pass, by being one, after all that speaks against the node's return was looked at:
-it is not switched off to find that it has to stay so.
+A cycle includes a normal power-off with all its checks. The checks for the node's return come first, so that a node is
+never powered off only to find that it must stay off.
 """
 
 from __future__ import annotations
@@ -25,43 +25,43 @@ from pvefleet.evidence.power import PowerOutcome, PowerReport
 from pvefleet.evidence.power_note import leave_note
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.power.command import power as read_or_cut
+from pvefleet.power.command import power as read_or_power_off
 from pvefleet.views.present import present_plan
 
 _ACTIONS = ("status", "on", "off", "cycle")
 
 
 def power(fleet: Fleet, action: str, *, confirm: str, plan: bool, accept: Sequence[str] = ()) -> PowerReport:
-    """Read or switch the power of the one target; *accept* is for those actions by which it comes back."""
+    """Read or switch the power of the target node. *accept* applies only to ``on`` and ``cycle``."""
     if action not in _ACTIONS:
         raise UsageError(f"invalid action {action!r}: the actions of node.power are {listed(_ACTIONS)}")
     if action in ("status", "off"):
         if accept:
             hint = "the action off requires a typed confirmation instead; --plan shows the text"
             raise UsageError("--accept only applies to the actions on and cycle", hint=hint)
-        return read_or_cut(fleet, action, confirm=confirm, plan=plan)
+        return read_or_power_off(fleet, action, confirm=confirm, plan=plan)
     (entry,) = fleet.targets
-    first = read_or_cut(fleet, "status", confirm="", plan=False)
+    status = read_or_power_off(fleet, "status", confirm="", plan=False)
     accepts = read_accepts(accept)
     if action == "cycle":
-        return _cycle(fleet, entry, first, accepts, confirm=confirm, plan=plan)
-    if first.power is Power.ON:
-        return replace(first, outcome=PowerOutcome.ALREADY_ON)
-    found = _judged(fleet, entry, first, accepts, PowerOutcome.WOULD_ON)
+        return _cycle(fleet, entry, status, accepts, confirm=confirm, plan=plan)
+    if status.power is Power.ON:
+        return replace(status, outcome=PowerOutcome.ALREADY_ON)
+    checked = _judged(fleet, entry, status, accepts, PowerOutcome.WOULD_ON)
     if plan:
-        return found.report
-    present_plan(found.report, view_of)
-    _require(found.report)
+        return checked.report
+    present_plan(checked.report, view_of)
+    _require(checked.report)
     _ask(fleet, entry, confirm)
-    # Whoever was asked may have taken an hour to answer.
-    found = _judged(fleet, entry, first, accepts, PowerOutcome.WOULD_ON)
-    _require(found.report)
-    return _switch_on(fleet, entry, found)
+    # Check again: the operator may have taken an hour to answer.
+    checked = _judged(fleet, entry, status, accepts, PowerOutcome.WOULD_ON)
+    _require(checked.report)
+    return _switch_on(fleet, entry, checked)
 
 
 @dataclass(frozen=True, slots=True)
 class _Judged:
-    """A plan to switch a node on, and what it rests on."""
+    """A plan to power a node on, and the facts on which it is based."""
 
     report: PowerReport
     facts: ClusterFacts
@@ -71,17 +71,17 @@ def _judged(
     fleet: Fleet, entry: NodeEntry, first: PowerReport, accepts: Sequence[Accept], outcome: PowerOutcome
 ) -> _Judged:
     facts = fleet.facts(*returning.READS)
-    found = (*first.findings, *returning.return_findings(facts, entry, copies.look(site_of(fleet))))
-    weighed = weigh(found, accepts, always=returning.REFUSING)
-    require_fit(weighed)
+    findings = (*first.findings, *returning.return_findings(facts, entry, copies.look(site_of(fleet))))
+    acceptance = weigh(findings, accepts, always=returning.REFUSING)
+    require_fit(acceptance)
     report = replace(
         first,
         outcome=outcome,
         guests=rules.guests_of(facts, entry),
         confirmation=entry.name,
-        findings=found,
-        refusals=tuple(f"{one.code}:{one.subject}" for one in weighed.refusing),
-        accepted=weighed.taken,
+        findings=findings,
+        refusals=tuple(f"{finding.code}:{finding.subject}" for finding in acceptance.refusing),
+        accepted=acceptance.taken,
     )
     return _Judged(report, facts)
 
@@ -89,33 +89,33 @@ def _judged(
 def _cycle(
     fleet: Fleet, entry: NodeEntry, first: PowerReport, accepts: Sequence[Accept], *, confirm: str, plan: bool
 ) -> PowerReport:
-    found = _judged(fleet, entry, first, accepts, PowerOutcome.WOULD_CYCLE)
+    checked = _judged(fleet, entry, first, accepts, PowerOutcome.WOULD_CYCLE)
     if plan:
-        cut = read_or_cut(fleet, "off", confirm="", plan=True)
+        off_report = read_or_power_off(fleet, "off", confirm="", plan=True)
         return replace(
-            found.report,
-            readings=cut.readings,
-            member=cut.member,
-            note=cut.note,
-            confirmation=cut.confirmation or entry.name,
-            findings=tuple(dict.fromkeys((*cut.findings, *found.report.findings))),
+            checked.report,
+            readings=off_report.readings,
+            member=off_report.member,
+            note=off_report.note,
+            confirmation=off_report.confirmation or entry.name,
+            findings=tuple(dict.fromkeys((*off_report.findings, *checked.report.findings))),
         )
-    if found.report.refusals:
-        present_plan(found.report, view_of)
-        _require(found.report)
-    cut = read_or_cut(fleet, "off", confirm=confirm, plan=False)
-    if cut.outcome is PowerOutcome.ALREADY:
+    if checked.report.refusals:
+        present_plan(checked.report, view_of)
+        _require(checked.report)
+    off_report = read_or_power_off(fleet, "off", confirm=confirm, plan=False)
+    if off_report.outcome is PowerOutcome.ALREADY:
         _ask(fleet, entry, confirm)
-    elif cut.outcome is not PowerOutcome.OFF:
-        return cut
-    return _switch_on(fleet, entry, replace(found, report=replace(found.report, readings=cut.readings)))
+    elif off_report.outcome is not PowerOutcome.OFF:
+        return off_report
+    return _switch_on(fleet, entry, replace(checked, report=replace(checked.report, readings=off_report.readings)))
 
 
 def _require(report: PowerReport) -> None:
-    """Raise Refused where something stands in the way."""
-    against = [one for one in report.findings if f"{one.code}:{one.subject}" in report.refusals]
-    if against:
-        raise Refused(f"refused, no changes were made: {against[0].message}", hint=against[0].fix)
+    """Raise Refused if a finding blocks the plan."""
+    blockers = [finding for finding in report.findings if f"{finding.code}:{finding.subject}" in report.refusals]
+    if blockers:
+        raise Refused(f"refused, no changes were made: {blockers[0].message}", hint=blockers[0].fix)
 
 
 def _ask(fleet: Fleet, entry: NodeEntry, confirm: str) -> None:
@@ -124,10 +124,10 @@ def _ask(fleet: Fleet, entry: NodeEntry, confirm: str) -> None:
 
 def _switch_on(fleet: Fleet, entry: NodeEntry, found: _Judged) -> PowerReport:
     report, facts, environment = found.report, found.facts, fleet.environment
-    stated = "".join(f"; accepted {one.code}:{one.subject}: {one.reason}" for one in report.accepted)
-    leave_note(fleet, facts, entry.name, f"powering on {entry.pve_name} through its BMC{stated}")
+    accepted_text = "".join(f"; accepted {risk.code}:{risk.subject}: {risk.reason}" for risk in report.accepted)
+    leave_note(fleet, facts, entry.name, f"powering on {entry.pve_name} through its BMC{accepted_text}")
     bmc = known_bmc(fleet, entry)
-    done = power_off.watched(bmc, bmc.on, Power.ON, clock=environment.monotonic, pause=environment.pause)
-    leave_note(fleet, facts, entry.name, f"powering on {entry.pve_name}: {done.outcome.value}")
-    readings = (*report.readings, *done.readings)
-    return replace(report, outcome=done.outcome, readings=readings, confirmation="", note=done.note)
+    result = power_off.watched(bmc, bmc.on, Power.ON, clock=environment.monotonic, pause=environment.pause)
+    leave_note(fleet, facts, entry.name, f"powering on {entry.pve_name}: {result.outcome.value}")
+    readings = (*report.readings, *result.readings)
+    return replace(report, outcome=result.outcome, readings=readings, confirmation="", note=result.note)

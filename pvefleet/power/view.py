@@ -1,4 +1,4 @@
-"""A node's power by its BMC: what is about to be cut or switched on, and what came of it."""
+"""Print the report of ``node.power``: the power state, the planned action and its result."""
 
 from __future__ import annotations
 
@@ -42,13 +42,13 @@ _NEXT = {
     PowerOutcome.ON: "cluster.status",
     PowerOutcome.STILL_OFF: "node.power {node} on",
 }
-"""What usually comes next; a plan ends in what is typed for it."""
+"""The usual next command for each outcome. A plan ends with its confirmation text instead."""
 _MOST = 8
-"""Guests named in the plan."""
+"""The maximum number of guests that the plan lists."""
 
 
 def print_power(report: PowerReport, console: Console) -> None:
-    """Print whose power it is, by which BMC, what it reads, and what speaks against cutting it."""
+    """Print the node, its BMC, the power state, and the findings that block the action."""
 
     def line(head: str, text: str | Text) -> None:
         print_led(f"{head:<9}", "title", text if isinstance(text, Text) else Text(text), console)
@@ -56,9 +56,9 @@ def print_power(report: PowerReport, console: Console) -> None:
     line("Cluster", report.cluster)
     line("Node", report.node if report.node == report.pve_name else f"{report.node} ({report.pve_name})")
     line("BMC", report.bmc)
-    machine = report.readings[-1].machine
-    if machine is not None:
-        parts = (machine.host_name, machine.model, machine.serial and f"serial {machine.serial}", machine.uuid)
+    hardware = report.readings[-1].machine
+    if hardware is not None:
+        parts = (hardware.host_name, hardware.model, hardware.serial and f"serial {hardware.serial}", hardware.uuid)
         line("Hardware", ", ".join(filter(None, parts)))
     line("Power", Text.assemble((report.power.value, _STYLE[report.power]), f"  {report.readings[-1].why}"))
     if report.member:
@@ -82,9 +82,9 @@ def print_power(report: PowerReport, console: Console) -> None:
     if impact:
         console.print()
         print_impact(impact, console)
-    if then := _next(report, refused=refused):
+    if next_command := _next(report, refused=refused):
         console.print()
-        print_next(Headline(Health.OK, report.cluster, "", next=then), console)
+        print_next(Headline(Health.OK, report.cluster, "", next=next_command), console)
 
 
 def _impact(report: PowerReport) -> tuple[str, ...]:
@@ -100,12 +100,14 @@ def _impact(report: PowerReport) -> tuple[str, ...]:
 
 
 def _next(report: PowerReport, *, refused: bool) -> str:
-    """Return what to type next: never cut or wrapped, as a fix may be."""
+    """Return the next command. It is printed separately, because a fix may be truncated or wrapped."""
     if refused:
-        keys = report.refusals or tuple(f"{one.code}:{one.subject}" for one in report.findings if not one.acceptable)
+        keys = report.refusals or tuple(
+            f"{finding.code}:{finding.subject}" for finding in report.findings if not finding.acceptable
+        )
         if f"{MUST_NOT_BOOT_AGAIN}:{report.node}" in keys:
-            return f"{PROGRAM} explain {MUST_NOT_BOOT_AGAIN}"  # the command in its fix is for later
-        return next_step([one for one in report.findings if f"{one.code}:{one.subject}" in keys])
+            return f"{PROGRAM} explain {MUST_NOT_BOOT_AGAIN}"  # The command in this finding's fix is not the next step.
+        return next_step([finding for finding in report.findings if f"{finding.code}:{finding.subject}" in keys])
     if report.outcome is PowerOutcome.ON and any(risk.code == EXPECTED_VOTES_SET_BY_HAND for risk in report.accepted):
         return f"{PROGRAM} cluster.compare"
     task = _NEXT.get(report.outcome)
