@@ -10,9 +10,10 @@ from typing import Any
 from pvefleet.app.change import ChangeOptions, site_of
 from pvefleet.app.consent import ask_now, consent, typed_text
 from pvefleet.app.own_commands import OwnCommands
-from pvefleet.app.registry import of_runbooks, procedure_class
+from pvefleet.app.registry import of_runbooks
 from pvefleet.app.retry import retry_run
 from pvefleet.app.run_lookup import LIST_RUNS, find_run
+from pvefleet.app.stored_run import stored_lanes, stored_procedure, stored_summary
 from pvefleet.cluster.run import PASSED, RunListReport, RunNoteReport, RunReport, RunRow, RunState, ShownRun
 from pvefleet.core.errors import NotUnderstood, Refused, UsageError
 from pvefleet.core.fingerprint import Whose
@@ -20,10 +21,9 @@ from pvefleet.core.node import Node
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import script
 from pvefleet.engine import copies, guard, lease, runs, shown
-from pvefleet.engine.codec import BadJournal
 from pvefleet.engine.copies import Known, KnownRun
 from pvefleet.engine.journal import history, last_epoch, state
-from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.run_context import RunContext
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.skipped_node import away_node
@@ -75,7 +75,7 @@ def shown_run(site: RunContext, one: KnownRun) -> ShownRun:
     if one.of_runbook:
         report: RunReport = of_runbooks("shown")(one)
     else:
-        procedure = _procedure(one)
+        procedure = stored_procedure(one)
         report = shown.report_of(one.header, one.entries, runs.lanes_of(one.header, procedure), procedure)
     if report.state is RunState.RUNNING:
         report, notes = _under_way(report, copies.worked_on(site.folder, one.header.id), notes)
@@ -212,7 +212,7 @@ def _take_up(
         run = selected.header.id
         failed = state(selected.entries) is RunState.PARTLY
         if failed and go is runs.resume:
-            return retry_run(fleet, selected, _procedure(selected), options)
+            return retry_run(fleet, selected, stored_procedure(selected), options)
         if failed and go is runs.clean:
             return replace(_nothing(fleet, known, "the run is already closed and holds no lease"), run=run)
         if failed:
@@ -221,7 +221,7 @@ def _take_up(
             raise _over(selected)
         if selected.of_runbook:
             return _take_up_runbook(fleet, known, selected, options, go, commands)
-        procedure = _procedure(selected)
+        procedure = stored_procedure(selected)
         if selected.judgement.whose is Whose.NOT_KNOWN:
             _claim(fleet, selected, options)
         optional_nodes = selected.header.nodes if ended else procedure.optional_for_undo
@@ -231,9 +231,8 @@ def _take_up(
             fleet = replace(fleet, nodes=tuple(skipped.get(node.name, node) for node in fleet.nodes))
         context = site_of(fleet, on_event, procedure=procedure)
         holders = _holders(context, known, selected, dispensable=optional_nodes)
-        question = (
-            f"{verb} run {run} of {selected.header.owner} ({selected.header.cluster}): {_summary(selected, procedure)}?"
-        )
+        summary = stored_summary(selected, procedure)
+        question = f"{verb} run {run} of {selected.header.owner} ({selected.header.cluster}): {summary}?"
         consent(question, yes=options.yes, environment=fleet.environment)
         if go is runs.resume:
             _still_off(procedure, [name for name, _ in known.unread], options, fleet)
@@ -280,12 +279,6 @@ def _over(run: KnownRun) -> Refused:
     return Refused(f"run {run.header.id} is already closed ({state_text})", hint=f"{PROGRAM} run.show {run.header.id}")
 
 
-def _summary(run: KnownRun, procedure: Procedure[Any]) -> str:
-    with contextlib.suppress(BadJournal):
-        return procedure.summary_of(shown.premise_of(run.header, procedure))
-    return procedure.summary
-
-
 def _claim(fleet: Fleet, found: KnownRun, options: ChangeOptions) -> None:
     """Ask the operator to confirm that a run belongs to this cluster, if its journal does not prove it.
 
@@ -323,7 +316,7 @@ def _release(fleet: Fleet, run: str, known: Known, options: ChangeOptions, held:
     not_reverted: tuple[str, ...] = ()
     if foreign_run:
         description = f"is from another cluster: {foreign_run.judgement.why}"
-        not_reverted = shown.left_behind(foreign_run.entries, _lanes(foreign_run) or ())
+        not_reverted = shown.left_behind(foreign_run.entries, stored_lanes(foreign_run) or ())
     elif any(claim.run == run for claim in known.brought):
         description = "belongs to another cluster"
     question = f"Run {run} {description}. Release its lease on {', '.join(nodes)}?"
@@ -357,31 +350,14 @@ def _holders(site: RunContext, known: Known, found: KnownRun, *, dispensable: Se
     return tuple(site.nodes[name] for name in found.header.nodes if name not in unreachable)
 
 
-def _procedure(known: KnownRun) -> Procedure[Any]:
-    try:
-        return runs.procedure_of(known.header, procedure_class(known.header.procedure))
-    except BadJournal as error:
-        raise NotUnderstood(
-            f"cannot read the journal of run {known.header.id}: {error}",
-            hint="use the version of pvefleet that started the run",
-        ) from error
-
-
-def _lanes(known: KnownRun) -> tuple[Lane, ...] | None:
-    """Return the lanes of a run, or None if this version cannot rebuild them."""
-    with contextlib.suppress(NotUnderstood, Refused, BadJournal):
-        return runs.lanes_of(known.header, _procedure(known))
-    return None
-
-
 def has_left_nothing(known: KnownRun) -> bool:
     """Check that a run left no half-done step and no temporary setting. False if this version cannot tell."""
-    lanes = _lanes(known)
+    lanes = stored_lanes(known)
     return lanes is not None and shown.leaves_nothing(known.entries, lanes)
 
 
 def _row(known: KnownRun) -> RunRow:
-    header, ended, lanes = known.header, history(known.entries).ended, _lanes(known)
+    header, ended, lanes = known.header, history(known.entries).ended, stored_lanes(known)
     steps: tuple[int, int | None] = len(ended), None
     not_reverted, summary = 0, ""
     if known.of_runbook:
@@ -389,7 +365,7 @@ def _row(known: KnownRun) -> RunRow:
             report: RunReport = of_runbooks("shown")(known)
             summary, steps = report.summary, (sum(step.phase in PASSED for step in report.steps), len(report.steps))
     elif lanes is not None:
-        summary = _summary(known, _procedure(known))
+        summary = stored_summary(known, stored_procedure(known))
         visible_steps = shown.told_steps(lanes, known.entries)
         steps = sum(step.id in ended for step in visible_steps), len(visible_steps)
         not_reverted = len(shown.left_behind(known.entries, lanes))
