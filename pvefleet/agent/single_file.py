@@ -1,6 +1,6 @@
-"""pvefleet.pyz: the tree of the wheel with the libraries that a node needs, in one file for its python3.
+"""Build pvefleet.pyz: the wheel's contents and the libraries that a node needs, in one file for the node's python3.
 
-The same files give the same bytes: nothing of the hour, the user or the folder gets into them.
+The build is reproducible: the output does not depend on the time, the user or the directory.
 """
 
 from __future__ import annotations
@@ -20,24 +20,24 @@ from pvefleet.core.errors import UsageError
 from pvefleet.fleet.places import project_root
 
 LIBRARIES = ("invoke", "jc", "jinja2", "markdown-it-py", "markupsafe", "mdurl", "platformdirs", "rich")
-"""What is loaded on a node, without what is compiled. Of rich and jc that is no module that needs another library."""
+"""The libraries used on a node, without compiled parts. The rich and jc modules in use need no further library."""
 _PACKAGES = {"markdown-it-py": "markdown_it"}
 EARLIEST = 315532800
-"""1980, where ZIP's time begins."""
+"""1980, the earliest time that a ZIP file can store."""
 _LEFT_OUT = ("pvefleet/_bundled/lab/", "pvefleet/_bundled/tests/")
-"""Parts of the wheel that need more than a node has."""
+"""Parts of the wheel whose dependencies are not available on a node."""
 _START = "pvefleet/_bundled/setup/on_node.py"
 _START_0_2 = "pvefleet/_beside/setup/on_node.py"
 """The entry point in a file of release 0.2.0, which ``--file`` still accepts."""
 _HEAD = b'#!/usr/bin/python3 -IS\n"This file is truncated: copy pvefleet.pyz again.\n'
-"""The node's own interpreter, whatever somebody has installed for it or set in the environment.
+"""Selects the node's own interpreter, and ignores installed packages and environment variables.
 
-Python takes a file that lacks its end for a script, and shows the first line that is no Python.
+Python treats a truncated archive as a script, and prints the first invalid line, which is the message above.
 """
 
 
 def build(wheel: Mapping[str, bytes], when: int = EARLIEST) -> bytes:
-    """Return the file for the files of a wheel; *when* they were made is in seconds since the epoch."""
+    """Build the single file from the files of a *wheel*. *when* is their timestamp in seconds since the epoch."""
     files = {"__main__.py": wheel[_START], **dict(_product(wheel)), **dict(_libraries())}
     out = io.BytesIO()
     out.write(_HEAD)
@@ -50,25 +50,25 @@ def build(wheel: Mapping[str, bytes], when: int = EARLIEST) -> bytes:
 
 
 def ours() -> bytes:
-    """Return the file of the pvefleet that runs: itself, or made of the checkout or of the installed package."""
+    """Return the running pvefleet as a single file: itself, or built from the checkout or the installed package."""
     root = project_root()
     if root.is_file():
         return read(root)
     if root.name == "_bundled":
-        files = [one for one in distribution("pvefleet").files or () if one.suffix != ".pyc"]
-        return build({str(one): one.read_binary() for one in files if one.parts[0].startswith("pvefleet")})
-    with tempfile.TemporaryDirectory() as folder:
-        made = Path(folder, "pvefleet.pyz")
-        argv = [sys.executable, str(root / "setup/bundle.py"), str(made)]
+        files = [file for file in distribution("pvefleet").files or () if file.suffix != ".pyc"]
+        return build({str(file): file.read_binary() for file in files if file.parts[0].startswith("pvefleet")})
+    with tempfile.TemporaryDirectory() as directory:
+        output = Path(directory, "pvefleet.pyz")
+        argv = [sys.executable, str(root / "setup/bundle.py"), str(output)]
         built = subprocess.run(argv, capture_output=True, text=True, check=False)
         if built.returncode:
             reason = built.stderr.strip().rpartition("\n")[2] or f"exit status {built.returncode}"
             raise UsageError(f"cannot build pvefleet.pyz for the nodes: {reason}", hint="pass a built file with --file")
-        return made.read_bytes()
+        return output.read_bytes()
 
 
 def read(file: Path) -> bytes:
-    """Return a file that was made before; raise UsageError where it is none, or not whole."""
+    """Return the content of an existing single file. Raise UsageError if it is invalid or truncated."""
     try:
         data = file.read_bytes()
         with zipfile.ZipFile(io.BytesIO(data)) as archive:
@@ -91,7 +91,7 @@ def _product(wheel: Mapping[str, bytes]) -> Iterator[tuple[str, bytes]]:
 
 
 def _libraries() -> Iterator[tuple[str, bytes]]:
-    """Yield the modules of the libraries, as they are installed here, and their licences."""
+    """Yield the modules of the locally installed libraries, and their licenses."""
     for library in LIBRARIES:
         for file in distribution(library).files or ():
             if file.suffix == ".py" and file.parts[0] == _PACKAGES.get(library, library):

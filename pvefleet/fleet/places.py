@@ -1,6 +1,6 @@
-"""Where things stand on this machine: the tree that we are part of, and the inventory.
+"""Locate pvefleet's own files and hosts.toml on the local host.
 
-It is what ``pvefleet`` loads first, before ``parsers`` can be imported: it needs nothing of that.
+``pvefleet`` imports this module first, before ``parsers`` is importable, so it must not depend on that package.
 """
 
 from __future__ import annotations
@@ -18,19 +18,19 @@ from pvefleet.core.program import PROGRAM
 if TYPE_CHECKING:
     from pvefleet.fleet.environment import Environment
 
-# Links stay: the single file is reached by one, to a copy in memory that has no other name.
+# Do not resolve links: the single file is reached through a link to an in-memory copy that has no other path.
 _PACKAGE = Path(__file__).absolute().parents[1]
 _BUNDLED = _PACKAGE / "_bundled"
-"""In the installed package it holds what stands beside pvefleet/ in a checkout."""
+"""In the installed package, this directory holds what is next to pvefleet/ in a checkout."""
 
 
 def project_root() -> Path:
-    """Return the folder that holds fabfile/, parsers/ and lab/."""
+    """Return the directory that contains fabfile/, parsers/ and lab/."""
     return _BUNDLED if _BUNDLED.is_dir() else _PACKAGE.parent
 
 
 def typed_path(text: str) -> Path:
-    """Return the path that an operator typed, ``~`` for a home."""
+    """Return the path that an operator typed, with ``~`` expanded."""
     try:
         return Path(text).expanduser()
     except RuntimeError as error:
@@ -38,10 +38,10 @@ def typed_path(text: str) -> Path:
 
 
 def hosts_toml(environment: Environment) -> Path:
-    """Return which hosts.toml holds: the one that ``PVEFLEET_HOSTS`` names, else the first that there is.
+    """Return the hosts.toml in use: the file that ``PVEFLEET_HOSTS`` names, or else the first file found.
 
     Raises:
-        InventoryError: there is none, or it may have been put there by anybody.
+        InventoryError: no file was found, or any user could have created the file.
     """
     if found := hosts_toml_in_use(environment):
         return found
@@ -52,60 +52,60 @@ def hosts_toml(environment: Environment) -> Path:
 
 
 def hosts_toml_to_write(environment: Environment) -> Path:
-    """Return the hosts.toml that holds; where there is none, the place of the user's own.
+    """Return the hosts.toml in use, or else the path for a new file in the user's configuration directory.
 
     Raises:
-        InventoryError: it may have been put there by anybody.
-        UsageError: the user has no home.
+        InventoryError: any user could have created the file.
+        UsageError: the user has no home directory.
     """
     if found := hosts_toml_in_use(environment):
         return found
     from platformdirs import user_config_path
 
     with suppress(RuntimeError):
-        if (folder := user_config_path("pvefleet")).is_absolute():
-            return folder / "hosts.toml"
+        if (directory := user_config_path("pvefleet")).is_absolute():
+            return directory / "hosts.toml"
     raise UsageError(
         "cannot create hosts.toml: the current user has no home directory", hint="set a path: PVEFLEET_HOSTS=FILE"
     )
 
 
 def hosts_toml_in_use(environment: Environment) -> Path | None:
-    """Return the hosts.toml that holds; None where there is none."""
-    named = environment.variables.get("PVEFLEET_HOSTS")
-    if named:
-        path = Path(named)
-        with suppress(RuntimeError):  # it begins with the home of somebody who has none
+    """Return the hosts.toml in use, or None if there is none."""
+    configured = environment.variables.get("PVEFLEET_HOSTS")
+    if configured:
+        path = Path(configured)
+        with suppress(RuntimeError):  # the path starts with a home directory that does not exist
             path = path.expanduser()
         return path.absolute()
-    for folder in _folders():
-        file = folder / "hosts.toml"
+    for directory in _folders():
+        file = directory / "hosts.toml"
         if _is_there(file):
-            if folder != project_root():
+            if directory != project_root():
                 _refuse_anybodys(file)
             return file
     return None
 
 
 def _folders() -> Iterator[Path]:
-    """Yield the places in their order; libraries are loaded for the later ones alone."""
-    here = None
+    """Yield the directories to search, in order. platformdirs is imported only if the search gets that far."""
+    cwd = None
     with suppress(FileNotFoundError):
-        here = Path.cwd()
-    # Whoever looks into /etc/pve may wait for ever.
-    if here and not here.is_relative_to("/etc/pve") and os.access(here, os.X_OK):
-        yield here
-    if (root := project_root()) not in (here, _BUNDLED) and root.is_dir():
+        cwd = Path.cwd()
+    # Any access to /etc/pve can block forever.
+    if cwd and not cwd.is_relative_to("/etc/pve") and os.access(cwd, os.X_OK):
+        yield cwd
+    if (root := project_root()) not in (cwd, _BUNDLED) and root.is_dir():
         yield root
     from platformdirs import user_config_path
 
-    with suppress(RuntimeError):  # a user without a home
+    with suppress(RuntimeError):  # the user has no home directory
         yield user_config_path("pvefleet")
     yield Path("/etc/pvefleet")
 
 
 def _is_there(file: Path) -> bool:
-    """Is there such a file? One that we may not look at counts: what is wrong with it has to be told."""
+    """Check whether *file* exists. An inaccessible file counts as existing, so that the error is reported."""
     try:
         file.lstat()
     except PermissionError:
@@ -116,7 +116,7 @@ def _is_there(file: Path) -> bool:
 
 
 def _refuse_anybodys(file: Path) -> None:
-    """Refuse a stranger's file in a folder like /tmp: it could name machines and programs of the stranger's choice."""
+    """Refuse another user's file in a world-writable directory such as /tmp: it could name any hosts and programs."""
     with suppress(PermissionError):
         if file.parent.stat().st_mode & stat.S_IWOTH and file.lstat().st_uid not in (0, os.geteuid()):
             raise InventoryError(
