@@ -90,9 +90,9 @@ def site_of(
     does not confirm that the node is down. *monitor* is a liveness monitor that is already watching those nodes.
     """
     statements: Mapping[str, OperatorStatement] = procedure.operator_statements if procedure else {}
-    departing: Sequence[str] = procedure.departing_nodes if procedure else ()
-    qnetd_address = procedure.qnetd_address if procedure else ""
-    presumed_down: Sequence[str] = procedure.presumed_down if procedure else ()
+    departing: Sequence[str] = procedure.special_hosts.departing if procedure else ()
+    qnetd_address = procedure.special_hosts.qnetd_address if procedure else ""
+    presumed_down: Sequence[str] = procedure.special_hosts.presumed_down if procedure else ()
     members = expected_up = responsive = fleet
     liveness = monitor or LivenessMonitor(fleet, presumed_down)
 

@@ -8,12 +8,13 @@ from typing import Any
 
 from pvefleet.cluster.run import PlanReport
 from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.recurring import RecurringProcedure
 from pvefleet.views.present import present_aside
 
 
 def tell_once(folder: Path, procedure: Procedure[Any], report: PlanReport) -> None:
     """Print the evidence of the report-once findings that is new since the last run. *folder* stores that state."""
-    if not procedure.told_once:
+    if not isinstance(procedure, RecurringProcedure):
         return
     path = folder / "-".join(filter(None, (report.cluster, procedure.name, procedure.repeated_as)))
     known: set[str] = set()

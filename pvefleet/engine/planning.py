@@ -53,7 +53,6 @@ def about(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Acce
 def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, ...]:
     """Return the procedure's findings, with the timeouts that block it before them and other timeouts after them."""
     for_safety = [path for path in procedure.depends_on if isinstance(path, SafetyCritical)]
-    for_safety += procedure.safety_depends_on
     unread = partial(plan_findings, facts, required=procedure.depends_on, for_safety=for_safety)
     try:
         own_findings = tuple(procedure.findings(facts))
@@ -126,7 +125,7 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         findings=findings,
         accepted=risks.taken,
         refusals=tuple(refusals),
-        confirmation=procedure.confirmation if premise is None else procedure.confirmation_text(premise),
+        confirmation=procedure.confirmation_text(premise),
         diff=() if premise is None else procedure.diff(premise),
         guests=procedure.guest_moves(facts),
         summary=procedure.summary if premise is None else procedure.summary_of(premise),

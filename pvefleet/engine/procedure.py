@@ -230,8 +230,6 @@ class Procedure(ABC, Generic[P]):
     """Attributes of ``NodeFacts``, such as ``ha.watchdog``, without which the plan may be wrong although no check of
     the procedure refuses it. If one timed out on any node, the plan is refused until the operator accepts that."""
 
-    safety_depends_on: ClassVar[tuple[str, ...]] = ()
-
     premise_type: ClassVar[type[Any]]
     """The dataclass that :meth:`premise` returns."""
 
@@ -249,8 +247,6 @@ class Procedure(ABC, Generic[P]):
 
     status_command: ClassVar[str] = f"{PROGRAM} cluster.status"
     """The command that shows the state of what this procedure changes. It is suggested after a refusal or failure."""
-
-    told_once: ClassVar[frozenset[str]] = frozenset()
 
     @property
     @abstractmethod
@@ -283,21 +279,13 @@ class Procedure(ABC, Generic[P]):
         """The command to suggest after success or if there was nothing to do. Empty for none."""
         return ""
 
-    @property
-    def repeated_as(self) -> str:
-        return ""
-
-    @property
-    def confirmation(self) -> str:
-        return ""
-
-    def confirmation_text(self, premise: P) -> str:  # noqa: ARG002
+    def confirmation_text(self, premise: P | None) -> str:  # noqa: ARG002
         """Return the text that the operator must type, or an empty string if a plain "yes" is enough.
 
         A plain "yes" is enough if nothing is lost beyond the risks that the operator has accepted. *premise* is None
         for a plan that has none, because it was refused or there is nothing to do.
         """
-        return self.confirmation
+        return ""
 
     def alternative_confirmations(self, premise: P) -> tuple[str, ...]:  # noqa: ARG002
         """Return texts that are accepted besides the one that is shown: scripts still pass those of older releases."""
@@ -324,14 +312,10 @@ class Procedure(ABC, Generic[P]):
 
     def follow_up_notes(self, premise: P) -> tuple[str, ...]:  # noqa: ARG002
         """Return what the operator needs to know or do after the change has been made."""
-        return self.afterwards
+        return ()
 
     def measured(self, premise: P, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
         """Poll once more with *observe* after a successful run, and return notes on the result."""
-        return ()
-
-    @property
-    def afterwards(self) -> tuple[str, ...]:
         return ()
 
     @property
@@ -356,10 +340,6 @@ class Procedure(ABC, Generic[P]):
         return SpecialHosts()
 
     @property
-    def departing_nodes(self) -> tuple[str, ...]:
-        return self.special_hosts.departing
-
-    @property
     def switched_off(self) -> tuple[str, ...]:
         """Nodes that the run powers off. They release their lease before they go down."""
         return ()
@@ -370,10 +350,6 @@ class Procedure(ABC, Generic[P]):
         return ()
 
     @property
-    def presumed_down(self) -> tuple[str, ...]:
-        return self.special_hosts.presumed_down
-
-    @property
     def operator_statements(self) -> Mapping[str, OperatorStatement]:
         """The operator's statements that nodes are powered off, by node name."""
         return {}
@@ -382,7 +358,3 @@ class Procedure(ABC, Generic[P]):
     def secret_files(self) -> Mapping[str, str]:
         """The file from which to read each secret that the commands need, by the secret's name."""
         return {}
-
-    @property
-    def qnetd_address(self) -> str:
-        return self.special_hosts.qnetd_address

@@ -53,7 +53,7 @@ def start(
     procedure = planned.procedure
     run_lease = Lease(run, 1, site.owner, planned.facts.fingerprint)
     # A node that leaves before the run ends gets no lease, because that lease would outlive the run.
-    departing = procedure.departing_nodes
+    departing = procedure.special_hosts.departing
     holders = tuple(site.nodes[node.name] for node in planned.facts.responding_nodes if node.name not in departing)
     taken = lease.take(run_lease, holders, site.on_nodes, quorate=_quorate(planned.facts))
     looks = looks or Looks(site)

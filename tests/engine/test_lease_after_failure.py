@@ -71,8 +71,7 @@ def run_steps(folder: Path, *names: str, final: tuple[str, ...] = (), abort: boo
                 yield Lane(tuple(map(build_step, final)), final=True)
             yield Lane(tuple(map(build_step, names)))
 
-        @property
-        def afterwards(self) -> tuple[str, ...]:
+        def follow_up_notes(self, premise: NoPremise) -> tuple[str, ...]:
             return ("keep pve03 powered off",)
 
         def recovery(self, premise: NoPremise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
