@@ -73,7 +73,9 @@ def pytest_cmdline_main() -> Generator[None, int, int]:
         code = yield
         return code
     finally:
-        if (ending := sys.modules.get("pvefleet.views.ending")) is not None:
+        if "pvefleet.views.ending" in sys.modules:
+            from pvefleet.views import ending
+
             ending.earn(int(code))
 
 

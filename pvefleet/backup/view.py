@@ -6,8 +6,8 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.backup.report import BackupReport, BackupRow
+from pvefleet.core.formatting import count
 from pvefleet.views.rows import Cell, Column, print_rows
-from pvefleet.views.words import count
 
 _MAX_LISTED = 10
 

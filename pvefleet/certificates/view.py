@@ -9,10 +9,10 @@ from rich.text import Text
 
 from pvefleet.certificates.checks import NOW_DAYS, soon_days
 from pvefleet.certificates.report import AccountRow, AcmeReport, CertificateRow, CertificatesReport, OrderRow
+from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.views.heading import print_heading, print_wrong
 from pvefleet.views.rows import Cell, Column, print_rows
-from pvefleet.views.words import count
 
 _COMMON_NAME = re.compile(r"(?:^|,)CN=((?:\\.|[^,\\])*)")
 _EVERYWHERE = frozenset({"127.0.0.1", "::1", "0:0:0:0:0:0:0:1", "localhost"})

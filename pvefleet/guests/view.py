@@ -8,11 +8,11 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.cluster.status import GuestState
+from pvefleet.core.formatting import count
 from pvefleet.guests.report import GuestListReport, ListedGuest
 from pvefleet.views.console import shows_all
 from pvefleet.views.heading import print_wrong, read_text
 from pvefleet.views.rows import Cell, Column, print_rows
-from pvefleet.views.words import count
 
 _UNKNOWN: Cell = ("?", "unseen")
 _NONE: Cell = ("-", "unseen")

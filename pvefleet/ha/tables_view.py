@@ -16,8 +16,8 @@ from pvefleet.cluster.ha_status import (
     RuleKind,
     Verdict,
 )
+from pvefleet.core.formatting import span
 from pvefleet.views.rows import Cell, Column, print_rows
-from pvefleet.views.words import age
 
 VERDICT_STYLE = {
     Verdict.SATISFIED: "good",
@@ -52,7 +52,7 @@ def state_label(state: str) -> str:
 
 def ago(seconds: float) -> str:
     """Format an age as "... ago", or as "... in the future" if it is negative."""
-    return f"{age(seconds)} ago" if seconds >= 0 else f"{age(-seconds)} in the future"
+    return f"{span(seconds)} ago" if seconds >= 0 else f"{span(-seconds)} in the future"
 
 
 def print_services(services: Sequence[HaServiceRow], console: Console) -> None:
@@ -184,7 +184,7 @@ def _where(row: HaServiceRow) -> Cell:
         return _NOTHING
     if row.target is None:
         return row.node
-    duration = f" for {age(row.moving_seconds)}" if row.moving_seconds is not None else ""
+    duration = f" for {span(row.moving_seconds)}" if row.moving_seconds is not None else ""
     return f"{row.node} -> {row.target}{duration}"
 
 

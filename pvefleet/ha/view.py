@@ -19,6 +19,7 @@ from pvefleet.cluster.ha_status import (
     ManagerState,
     Verdict,
 )
+from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.ha.tables_view import (
     STATE_STYLE,
@@ -33,7 +34,6 @@ from pvefleet.ha.tables_view import (
     verdict_word,
 )
 from pvefleet.views.heading import print_heading, print_wrong, quorum_text
-from pvefleet.views.words import count
 
 _HA_STYLE = {
     HaState.ARMED: "good",

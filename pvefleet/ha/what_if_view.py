@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.text import Text
 
+from pvefleet.core.formatting import compact_size, count
 from pvefleet.ha.forecast import Fate
 from pvefleet.ha.what_if_report import GuestFate, NodeFate, WhatIfReport
 from pvefleet.views.heading import print_heading, print_wrong
 from pvefleet.views.rows import Cell, Column, print_rows
-from pvefleet.views.words import count, size
 
 _NOWHERE = ("-", "unseen")
 _ALL_COLUMNS = 1000
@@ -76,7 +76,7 @@ def _print_nodes(nodes: Sequence[NodeFate], console: Console) -> None:
             str(node.guests_before),
             str(node.guests_after),
             _change(node),
-            ("?", "unseen") if node.free is None else size(node.free),
+            ("?", "unseen") if node.free is None else compact_size(node.free),
         ]
         for node in nodes
     ]
@@ -87,5 +87,5 @@ def _print_nodes(nodes: Sequence[NodeFate], console: Console) -> None:
 
 def _change(one: NodeFate) -> Cell:
     delta = one.arriving - one.leaving
-    text = f"{'+' if delta >= 0 else '-'}{size(abs(delta))}" if delta else "-"
+    text = f"{'+' if delta >= 0 else '-'}{compact_size(abs(delta))}" if delta else "-"
     return text, "bad" if not one.fits else "" if delta else "unseen"

@@ -10,11 +10,11 @@ from rich.table import Table
 from rich.text import Text
 
 from pvefleet.cluster.preflight import SLOW_MS, Pair, Path, PreflightReport, PreflightRow, Standing
+from pvefleet.core.formatting import count
 from pvefleet.views.console import print_table, room
 from pvefleet.views.findings import print_findings
 from pvefleet.views.heading import print_heading
 from pvefleet.views.rows import Cell, Column, print_rows
-from pvefleet.views.words import count
 
 _STANDING = {
     Standing.MEMBER: ("member", "good"),

@@ -22,12 +22,12 @@ from pvefleet.cluster.replication import (
     ScheduleReport,
 )
 from pvefleet.core.errors import ExitCode
+from pvefleet.core.formatting import count, span
 from pvefleet.views.console import indented, print_led
 from pvefleet.views.findings import print_findings
 from pvefleet.views.heading import print_heading, print_lines, print_wrong
 from pvefleet.views.local_time import local_time
 from pvefleet.views.rows import Cell, Column, print_rows
-from pvefleet.views.words import age, count
 
 _STYLE = {
     JobState.OK: "good",
@@ -72,7 +72,7 @@ def summary_line(summary: ReplicationSummary) -> Text:
         line.append(": " if number == 0 else ", ")
         line.append(f"{state_count.jobs} {label}", _STYLE[state_count.state])
     if summary.oldest_seconds is not None:
-        line.append(f"; oldest replica {age(max(0.0, summary.oldest_seconds))} ({summary.oldest_job})")
+        line.append(f"; oldest replica {span(max(0.0, summary.oldest_seconds))} ({summary.oldest_job})")
     return line
 
 
@@ -127,7 +127,7 @@ def _print_jobs(jobs: Sequence[JobRow], console: Console) -> None:
 def _age(row: JobRow) -> Cell:
     if row.lag_seconds is None:
         return _UNKNOWN if row.fail_count is None else ("none", "warn")
-    return age(row.lag_seconds) if row.lag_seconds >= 0 else (f"-{age(-row.lag_seconds)}", "warn")
+    return span(row.lag_seconds) if row.lag_seconds >= 0 else (f"-{span(-row.lag_seconds)}", "warn")
 
 
 def _next(row: JobRow) -> Cell:
@@ -148,7 +148,7 @@ def _clock(iso: str) -> str:
 def _took(seconds: float | None) -> Cell:
     if seconds is None:
         return _NOTHING
-    return f"{seconds:.1f}s" if seconds < 10 else age(seconds)
+    return f"{seconds:.1f}s" if seconds < 10 else span(seconds)
 
 
 def print_list(report: ReplicationListReport, console: Console) -> None:
@@ -253,7 +253,7 @@ def print_schedule(report: ScheduleReport, console: Console) -> None:
     else:
         columns = [Column("NEXT RUNS"), Column(""), Column("UTC", gives=1, drops=True), Column("IN", right=True)]
         rows: list[list[Cell]] = [
-            [run.at.replace("T", " "), run.weekday, (run.utc.replace("T", " "), "unseen"), age(run.in_seconds)]
+            [run.at.replace("T", " "), run.weekday, (run.utc.replace("T", " "), "unseen"), span(run.in_seconds)]
             for run in report.runs
         ]
         print_rows(columns, rows, console)
@@ -277,11 +277,11 @@ def _print_changes(changes: Sequence[ClockChangeRow], console: Console) -> None:
         rows.append(
             [
                 change.at[:16].replace("T", " "),
-                f"{'+' if change.shift_seconds > 0 else '-'}{age(abs(change.shift_seconds))}",
+                f"{'+' if change.shift_seconds > 0 else '-'}{span(abs(change.shift_seconds))}",
                 _NOTHING if change.last_run is None else _clock(change.last_run),
                 _NOTHING if change.next_run is None else _clock(change.next_run),
-                _NOTHING if change.apart_seconds is None else (age(change.apart_seconds), "warn" if unusual else ""),
-                _NOTHING if change.usual_seconds is None else age(change.usual_seconds),
+                _NOTHING if change.apart_seconds is None else (span(change.apart_seconds), "warn" if unusual else ""),
+                _NOTHING if change.usual_seconds is None else span(change.usual_seconds),
             ]
         )
     print_rows(columns, rows, console)

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from rich.console import Console
 from rich.text import Text
 
+from pvefleet.core.formatting import compact_size, count, span
 from pvefleet.snapshots.report import (
     GuestSnapshots,
     ListedSnapshot,
@@ -20,7 +21,6 @@ from pvefleet.snapshots.report import (
 from pvefleet.views.findings import print_findings
 from pvefleet.views.heading import print_wrong, read_text
 from pvefleet.views.rows import Cell, Column, print_rows
-from pvefleet.views.words import age, count, size
 
 _COLUMNS = (
     Column("SNAPSHOT"),
@@ -89,7 +89,7 @@ def print_orphans(report: OrphansReport, console: Console) -> None:
                 orphan.dataset
                 if f"-state-{orphan.snapshot}" in orphan.dataset
                 else f"{orphan.dataset}@{orphan.snapshot}",
-                "" if orphan.bytes is None else size(orphan.bytes),
+                "" if orphan.bytes is None else compact_size(orphan.bytes),
                 _LACKS[orphan.kind],
                 orphan.command,
             )
@@ -119,7 +119,7 @@ def _rows(guest: GuestSnapshots) -> Iterator[tuple[Cell, ...]]:
         if snapshot is None:
             yield (f"{_INDENT}{prefix}{_CURRENT}", "hint"), "", "", "", ("you are here", "unseen")
         else:
-            used_space = "" if snapshot.bytes is None else size(snapshot.bytes)
+            used_space = "" if snapshot.bytes is None else compact_size(snapshot.bytes)
             yield (
                 f"{_INDENT}{prefix}{snapshot.name}",
                 _age(snapshot),
@@ -161,7 +161,7 @@ def outline(guest: GuestSnapshots) -> Iterator[tuple[str, ListedSnapshot | None]
 def _age(one: ListedSnapshot) -> Cell:
     if one.age_seconds is None:
         return ("?", "unseen")
-    return age(one.age_seconds) if one.age_seconds >= 0 else (f"-{age(-one.age_seconds)}", "warn")
+    return span(one.age_seconds) if one.age_seconds >= 0 else (f"-{span(-one.age_seconds)}", "warn")
 
 
 def _notes(one: ListedSnapshot) -> Cell:

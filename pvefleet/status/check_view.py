@@ -6,9 +6,9 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count
 from pvefleet.status.check_report import CheckReport, NagiosReport, Waiver
 from pvefleet.views.heading import print_heading, print_wrong
-from pvefleet.views.words import count
 
 
 def print_check(report: CheckReport, console: Console) -> None:

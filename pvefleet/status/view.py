@@ -11,6 +11,7 @@ from rich.text import Text
 from pvefleet.cluster.report import ClusterReport, QdeviceRow
 from pvefleet.cluster.status import LinksReport, LinkState, NodeRow, NodesReport, NodeState, StatusReport
 from pvefleet.core.errors import ExitCode
+from pvefleet.core.formatting import span
 from pvefleet.core.program import PROGRAM
 from pvefleet.ha.view import ha_text
 from pvefleet.replication.view import summary_line
@@ -18,7 +19,6 @@ from pvefleet.views.console import print_advice, shows_all
 from pvefleet.views.heading import Line, print_heading, print_wrong, qdevice_state, qdevice_text, quorum_text
 from pvefleet.views.links import print_link_list, print_link_matrix
 from pvefleet.views.rows import Cell, Column, print_rows
-from pvefleet.views.words import age
 
 _STATE_STYLE = {
     NodeState.ONLINE: "good",
@@ -178,7 +178,7 @@ _COLUMNS: tuple[_NodeColumn, ...] = (
     (Column("QUORUM"), lambda node: _good(node.quorate, "yes", "NO")),
     (Column("VMS", gives=1, drops=True), lambda node: _guests(node.vms_running, node.vms)),
     (Column("CTS", gives=1, drops=True), lambda node: _guests(node.containers_running, node.containers)),
-    (Column("UPTIME", gives=3, drops=True), lambda node: _known(node.uptime_seconds, age)),
+    (Column("UPTIME", gives=3, drops=True), lambda node: _known(node.uptime_seconds, span)),
     (Column("VERSION", gives=4, drops=True), lambda node: _known(node.version or None)),
     (
         Column("ADDRESSES", gives=2, drops=True),

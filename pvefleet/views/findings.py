@@ -10,10 +10,10 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.core.finding import Finding, Severity, fix_parts
+from pvefleet.core.formatting import count
 from pvefleet.findings.catalogue import kind_of
 from pvefleet.views.alike import MOST_LINES, told
 from pvefleet.views.console import indented, print_command, print_led, print_left_out
-from pvefleet.views.words import count
 
 Say = Callable[[str], str]
 

@@ -9,10 +9,10 @@ from rich.table import Table
 from rich.text import Text
 
 from pvefleet.cluster.report import ClusterReport, QdeviceRow, QuorumRow
+from pvefleet.core.formatting import count
 from pvefleet.views.console import print_advice
 from pvefleet.views.findings import print_findings
 from pvefleet.views.headline import Headline, Health, clause
-from pvefleet.views.words import count
 
 _HEALTH = {Health.CRITICAL: "bad", Health.WARNING: "warn", Health.OK: "good", Health.UNKNOWN: "warn"}
 

@@ -12,10 +12,10 @@ from pvefleet.cluster.report import ClusterReport, QuorumRow
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.evidence import EvidenceReport
 from pvefleet.core.finding import Finding, Severity, fix_parts
+from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.findings.catalogue import kind_of
 from pvefleet.views.alike import told
-from pvefleet.views.words import count
 
 _WHERE = re.compile(r"\b[Oo]n ([\w.-]+):$")
 """The end of the sentence that introduces a native command."""

@@ -8,9 +8,9 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.cluster.status import LinkRow, LinkState
+from pvefleet.core.formatting import count
 from pvefleet.views.console import print_table, room, table
 from pvefleet.views.rows import Cell, Column, print_rows
-from pvefleet.views.words import count
 
 _STYLE = {LinkState.CONNECTED: "good", LinkState.DOWN: "bad", LinkState.UNKNOWN: "unseen"}
 

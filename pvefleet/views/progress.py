@@ -14,14 +14,13 @@ from rich.status import Status
 from rich.text import Text
 
 from pvefleet.cluster.run import RunEvent
-from pvefleet.core.formatting import duration
+from pvefleet.core.formatting import duration, span
 from pvefleet.views.console import console as console_on
 from pvefleet.views.console import print_led
 from pvefleet.views.outlet import run_under_way, uninterrupted
 from pvefleet.views.present import print_event
 from pvefleet.views.run import FAILED, MANY, WELL, phase_words
 from pvefleet.views.untrusted_text import cleaned
-from pvefleet.views.words import age
 
 Tell = Callable[[RunEvent], None]
 _SPINNER = 2
@@ -217,7 +216,7 @@ class Bar:
             return ""
         elapsed = self._progress.tasks[self._task].elapsed or 0.0
         seconds = elapsed / finished_now * (self._count - over)
-        return f"about {age(seconds)} left" if seconds >= 1 else ""
+        return f"about {span(seconds)} left" if seconds >= 1 else ""
 
 
 def _print_begun(event: RunEvent, console: Console) -> None:

@@ -25,13 +25,12 @@ from pvefleet.cluster.run import (
     says,
 )
 from pvefleet.core.finding import Severity
-from pvefleet.core.formatting import duration, listed
+from pvefleet.core.formatting import count, duration, listed, span
 from pvefleet.core.program import PROGRAM
 from pvefleet.findings.catalogue import singly
 from pvefleet.views.console import print_advice, print_command, print_led
 from pvefleet.views.findings import print_findings
 from pvefleet.views.rows import Cell, Column, print_rows
-from pvefleet.views.words import age, count
 
 _PHASES = {
     "waiting": ("not started", "unseen"),
@@ -205,7 +204,7 @@ def print_moves(guests: Sequence[GuestMove], console: Console) -> None:
             f"{guest.guest} {guest.name}".rstrip(),
             guest.source,
             guest.target,
-            "" if guest.copy_age is None else age(guest.copy_age),
+            "" if guest.copy_age is None else span(guest.copy_age),
             *((_method(guest.how),) if draining else (_lost(guest), "yes" if guest.starts else "no")),
         ]
         for guest in moving

@@ -77,7 +77,7 @@ def test_every_state_has_its_word(monkeypatch: pytest.MonkeyPatch) -> None:
         "102-0": "late",
         "103-0": "needs target",
         "104-0": "unknown               ?  ?",
-        "105-0": "disabled          3d 0h  -",
+        "105-0": "disabled             3d  -",
         "106-0": "removing",
         "107-0": "no guest",
         "108-0": "cannot run",
@@ -157,7 +157,7 @@ def test_replication_in_a_line_for_the_clusters_own_report() -> None:
     world.job("100-0", "pve02")
     assert line(world) == "1 job: 1 ok; oldest replica 5m (100-0)"
     world.job("101-0", "pve02", synced=3 * HOUR)
-    assert line(world) == "2 jobs: 1 late, 1 ok; oldest replica 3h 0m (101-0)"
+    assert line(world) == "2 jobs: 1 late, 1 ok; oldest replica 3h (101-0)"
     for name in world.nodes:
         world[name].pmxcfs = "hung"
     assert line(world) == "unknown: replication.cfg could not be read"
@@ -199,7 +199,7 @@ def test_a_schedule_is_explained_with_its_next_runs_and_the_days_on_which_clocks
 
     assert lines[:3] == ["Schedule   2:30", "Meaning    at 02:30 every day", "Time zone  Europe/Berlin"]
     assert "2026-03-30 02:30:00+02:00  Monday     2026-03-30 00:30:00+00:00  1d 12h" in lines
-    assert "2026-03-29 03:00  +1h 0m  03-28 02:30      03-30 02:30  1d 23h      1d 0h" in lines
+    assert "2026-03-29 03:00    +1h  03-28 02:30      03-30 02:30  1d 23h         1d" in lines
 
 
 def test_traps_come_before_the_runs(monkeypatch: pytest.MonkeyPatch) -> None:

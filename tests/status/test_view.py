@@ -39,9 +39,9 @@ Quorum  yes (2 of 3 votes, 2 needed)
 Read    2 of 3 nodes, 2026-11-21 03:21:04 UTC
 
 NODE   STATE    QUORUM  VMS     CTS     UPTIME  VERSION  ADDRESSES
-pve01  online   yes     1/2 up  -       1d 0h   9.2.11   10.77.0.1  10.78.0.1
+pve01  online   yes     1/2 up  -       1d      9.2.11   10.77.0.1  10.78.0.1
 pve02  offline  ?       -       ?/1 up  ?       ?        10.77.0.2  10.78.0.2
-pve03  online   yes     -       -       1d 0h   9.2.11   10.77.0.3  10.78.0.3
+pve03  online   yes     -       -       1d      9.2.11   10.77.0.3  10.78.0.3
 
 LINKS  pve01  pve02  pve03
 pve01  -      x x    0 x
@@ -142,8 +142,8 @@ Overrides  expected votes is 2, but corosync.conf defines 3 votes
 Read       2 of 2 nodes, 2026-11-21 03:21:04 UTC
 
 NODE     STATE             QUORUM  UPTIME  VERSION  ADDRESSES
-pve01    online            yes     1d 0h   9.2.11   10.77.0.1  10.78.0.1
-pve02    online            yes     1d 0h   9.2.11   10.77.0.2  10.78.0.2
+pve01    online            yes     1d      9.2.11   10.77.0.1  10.78.0.1
+pve02    online            yes     1d      9.2.11   10.77.0.2  10.78.0.2
 qdevice  partly connected  -       -       -        192.0.2.100:5403
 """
     )
