@@ -26,6 +26,7 @@ from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.cluster import assemble
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.corosync import COROSYNC
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fanout import fan_out
 from tests.support.world import World
@@ -134,7 +135,7 @@ class _Cluster:
     nodes: dict[str, Node] = field(init=False)
 
     def __post_init__(self) -> None:
-        self.facts = assemble(World(self.count).look(Section.COROSYNC))
+        self.facts = assemble(World(self.count).look(COROSYNC))
         self.nodes = {node.name: _Prompt(node.name, self) for node in self.facts.nodes}
 
     def site(self) -> RunContext:

@@ -9,12 +9,12 @@ import sys
 from pathlib import Path
 
 from pvefleet.facts import cluster, recording
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
 
 
 def main() -> None:
     """Do so."""
-    facts = cluster.assemble(recording.load(Path(sys.argv[1]), frozenset({Section.GUEST_CONFIGS})))
+    facts = cluster.assemble(recording.load(Path(sys.argv[1]), frozenset({GUEST_CONFIGS})))
     for node in facts.nodes:
         files = node.guests.files.value if node.guests else None
         for file in files.files if files else ():

@@ -57,9 +57,11 @@ def measure(lab: Lab, folder: Path, plan: Plan) -> Findings:
 
 def _script() -> bytes:
     from pvefleet.facts.cluster import question
-    from pvefleet.facts.section import Section
+    from pvefleet.facts.guests import GUESTS
+    from pvefleet.facts.ha import HA
+    from pvefleet.facts.replication import REPLICATION
 
-    return question(Section.GUESTS, Section.HA, Section.REPLICATION).script.encode()
+    return question(GUESTS, HA, REPLICATION).script.encode()
 
 
 def _fab(lab: Lab, *words: str) -> Command:

@@ -9,7 +9,12 @@ from pathlib import Path
 
 from pvefleet.core.node import Outcome
 from pvefleet.facts import recording
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA, HA_HISTORY
+from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.facts.room import ROOM
+from pvefleet.facts.zfs import SNAPSHOT_SIZES
 from pvefleet.logs import log_recording
 from pvefleet.logs.command import query
 from pvefleet.logs.journals import LogAnswer, LogLook
@@ -69,7 +74,7 @@ def replication_jobs(folder: Path, *, nodes: int, jobs: int) -> None:
             error="command 'zfs recv' failed: out of space" if failing else "",
             log="start replication job\nend replication job\n",
         )
-    sections = (Section.REPLICATION, Section.GUEST_CONFIGS, Section.HA)
+    sections = (REPLICATION, GUEST_CONFIGS, HA)
     recording.save(world.look(*sections), folder)
 
 
@@ -83,7 +88,7 @@ def ha_services(folder: Path, *, nodes: int, services: int) -> None:
         near = f"{names[number % nodes]}:2,{names[(number + 1) % nodes]}"
         world.node_affinity(f"near{number}", f"vm:{_FIRST + number}", near)
         world.resource_affinity(f"apart{number}", "negative", f"vm:{_FIRST + number},vm:{_FIRST + number + 1}")
-    recording.save(world.look(Section.HA, Section.HA_HISTORY), folder)
+    recording.save(world.look(HA, HA_HISTORY), folder)
 
 
 def shared_ha_guests(nodes: int, guests: int) -> DrainWorld:
@@ -110,7 +115,7 @@ def replicated_guests(nodes: int, guests: int) -> DrainWorld:
 
 def guests_under_ha(folder: Path, *, nodes: int, guests: int) -> None:
     """Record a cluster with the given number of HA guests, on shared storage."""
-    sections = (Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG, Section.ROOM)
+    sections = (HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM)
     recording.save(shared_ha_guests(nodes, guests).look(*sections), folder)
 
 
@@ -121,7 +126,7 @@ def snapshots(folder: Path, *, nodes: int, guests: int, each: int) -> None:
     for number in range(guests):
         vmid = _FIRST + number
         world.vm(vmid, names[number % nodes], config(vmid, each), status="running")
-    recording.save(world.look(Section.GUEST_CONFIGS, Section.SNAPSHOT_SIZES), folder)
+    recording.save(world.look(GUEST_CONFIGS, SNAPSHOT_SIZES), folder)
 
 
 def journals(folder: Path, *, nodes: int, messages: int) -> None:

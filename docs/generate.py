@@ -47,8 +47,8 @@ from pvefleet.discovery.report import DiscoveryReport
 from pvefleet.evidence.power import PowerReport
 from pvefleet.execution.report import ExecReport
 from pvefleet.facts.cluster import assemble
+from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.recording import load
-from pvefleet.facts.section import Section
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.guests.report import GuestListReport
 from pvefleet.ha.recover_report import RecoverReport
@@ -197,7 +197,7 @@ def schema(command: str) -> str:
 def picture(recording: str, width: int) -> str:
     """Return what ``pvefleet cluster.status --replay`` prints for *recording* on a terminal of *width* columns."""
     out = io.StringIO()
-    report = status_report(assemble(load(DOCS / "recordings" / recording, frozenset({Section.GUESTS}))))
+    report = status_report(assemble(load(DOCS / "recordings" / recording, frozenset({GUESTS}))))
     present(report, as_json=False, out=out, width=width)
     return out.getvalue()
 

@@ -68,10 +68,10 @@ def nodes(c):
     Node ID, state, votes, quorum, addresses, version, uptime, clock and guests.
     Exit codes: as for cluster.status, ignoring corosync links.
     """
-    from pvefleet.facts.section import Section
+    from pvefleet.facts.guests import GUESTS
     from pvefleet.status.checks import nodes_report
 
-    return nodes_report(c.fleet.facts(Section.GUESTS))
+    return nodes_report(c.fleet.facts(GUESTS))
 
 
 @fleet(reads=True, local=True)
@@ -81,10 +81,10 @@ def links(c):
     Shows the state that the source node reports, with addresses and MTU.
     Exit codes: as for cluster.status, for links and membership only.
     """
-    from pvefleet.facts.section import Section
+    from pvefleet.facts.corosync import REACH
     from pvefleet.status.checks import links_report
 
-    return links_report(c.fleet.facts(Section.REACH))
+    return links_report(c.fleet.facts(REACH))
 
 
 @fleet(

@@ -17,9 +17,9 @@ def certs(c):
       pvefleet cluster.certs
     """
     from pvefleet.certificates.checks import certificates_report
-    from pvefleet.facts.section import Section
+    from pvefleet.facts.certificates import CERTIFICATES
 
-    return certificates_report(c.fleet.facts(Section.CERTIFICATES))
+    return certificates_report(c.fleet.facts(CERTIFICATES))
 
 
 @fleet(
@@ -92,9 +92,10 @@ def acme_status(c):
       pvefleet cluster.acme-status
     """
     from pvefleet.certificates.acme_checks import acme_report
-    from pvefleet.facts.section import Section
+    from pvefleet.facts.acme import ACME
+    from pvefleet.facts.certificates import CERTIFICATES
 
-    return acme_report(c.fleet.facts(Section.ACME, Section.CERTIFICATES))
+    return acme_report(c.fleet.facts(ACME, CERTIFICATES))
 
 
 @fleet(

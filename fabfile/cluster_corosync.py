@@ -20,9 +20,10 @@ def corosync(c):
       pvefleet cluster.corosync
     """
     from pvefleet.corosync.checks import corosync_report
-    from pvefleet.facts.section import Section
+    from pvefleet.facts.corosync import SETTINGS
+    from pvefleet.facts.ha import HA
 
-    return corosync_report(c.fleet.facts(Section.HA, Section.SETTINGS))
+    return corosync_report(c.fleet.facts(HA, SETTINGS))
 
 
 @fleet(name="restart-corosync", positional=("node",), changes=True, help={"disarm-ha": _DISARM})

@@ -15,10 +15,10 @@ def compare(c):
     node, --alone shows only that node's version.
     Exit codes: 0 no loss, 4 warnings, 5 critical, 11 unreachable, 13 unparsable.
     """
-    from pvefleet.facts.section import Section
+    from pvefleet.facts.database import DATABASE
     from pvefleet.status.compare import compare_report
 
-    return compare_report(c.fleet.facts(Section.DATABASE))
+    return compare_report(c.fleet.facts(DATABASE))
 
 
 @fleet(

@@ -42,10 +42,10 @@ def list_(c):
     Shows source, target, schedule and its meaning, rate limit and comment.
     Exit codes: as replication.status, but only the configuration is checked.
     """
-    from pvefleet.facts.section import Section
+    from pvefleet.facts.replication import REPLICATION
     from pvefleet.replication.checks import replication_list
 
-    return replication_list(c.fleet.facts(Section.REPLICATION))
+    return replication_list(c.fleet.facts(REPLICATION))
 
 
 @fleet(reads=True, local=True, help={"job": "Show the full log of this job, such as 100-0."})

@@ -245,10 +245,10 @@ def config(c, guest, name, diff=False):
 
       pvefleet snapshot.config 100 before-upgrade --diff
     """
-    from pvefleet.facts.section import Section
+    from pvefleet.facts.guest_configs import GUEST_CONFIGS
     from pvefleet.snapshots.snapshot_config import snapshot_config
 
-    return snapshot_config(c.fleet.facts(Section.GUEST_CONFIGS), guest, name, diff=diff)
+    return snapshot_config(c.fleet.facts(GUEST_CONFIGS), guest, name, diff=diff)
 
 
 @fleet(reads=True, positional=("guests",), help={"guests": "Select guests, as for snapshot.list."})

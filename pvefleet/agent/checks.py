@@ -6,15 +6,24 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from pvefleet.core.fingerprint import in_another
-from pvefleet.facts.black_box import LastCopy, LastGuest, LastSeen
+from pvefleet.facts.black_box import BLACK_BOX, LastCopy, LastGuest, LastSeen
+from pvefleet.facts.certificates import CERTIFICATES
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.corosync import REACH, SETTINGS
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.health import HEALTH
+from pvefleet.facts.held_run import RUNS
+from pvefleet.facts.next_boot import NEXT_BOOT
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.section import Section
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.zfs import ZFS
 
 SECTIONS = (
-    *(Section.BLACK_BOX, Section.SETTINGS, Section.REACH, Section.RUNS, Section.NEXT_BOOT, Section.HEALTH),
-    *(Section.GUESTS, Section.GUEST_CONFIGS, Section.HA, Section.REPLICATION, Section.CERTIFICATES),
-    Section.ZFS,
+    *(BLACK_BOX, SETTINGS, REACH, RUNS, NEXT_BOOT, HEALTH),
+    *(GUESTS, GUEST_CONFIGS, HA, REPLICATION, CERTIFICATES),
+    ZFS,
 )
 """The recorded sections. Those that activate storages, search system logs or start Proxmox VE's Perl are excluded."""
 

@@ -26,7 +26,8 @@ from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.run_context import RunContext
 from pvefleet.evidence.liveness_monitor import LivenessMonitor, Monitored
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Reads, Section
+from pvefleet.facts.departure import EVIDENCE
+from pvefleet.facts.section import Reads
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.skipped_node import among, without_gone, without_login, without_silent
@@ -98,7 +99,7 @@ def site_of(
 
     def collect_facts(reads: Reads) -> ClusterFacts:
         nonlocal members, expected_up, responsive
-        needs_evidence = Section.EVIDENCE in reads
+        needs_evidence = EVIDENCE in reads
         if needs_evidence and presumed_down:
             liveness.begin([entry for entry in fleet.entries if entry.name in presumed_down])
         polled = without_login(expected_up, presumed_down) if needs_evidence else responsive

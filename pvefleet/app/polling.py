@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING
 
 from pvefleet.core.node import Node, Outcome
 from pvefleet.facts import qnetd
-from pvefleet.facts.qnetd import QnetdFacts, QnetdSide
+from pvefleet.facts.departure import EVIDENCE
+from pvefleet.facts.qnetd import QNETD, QnetdFacts, QnetdSide
 from pvefleet.facts.section import Login, Reads, Section
 from pvefleet.fleet.fanout import beside
 from pvefleet.fleet.fleet import Fleet
@@ -65,7 +66,7 @@ def observe(
 
     began = fleet.environment.monotonic()
     facts = read_all(fleet, reads, server)
-    if Section.EVIDENCE not in reads:
+    if EVIDENCE not in reads:
         return facts
     elapsed = fleet.environment.monotonic() - began
     offline = [entry for entry in fleet.entries if entry.name in expected.absent(facts)]
@@ -87,7 +88,7 @@ def read_all(fleet: Fleet, reads: Reads, server: str = "") -> ClusterFacts:
     logins = [item.node for item in reads if isinstance(item, Login)]
     login_results = beside(partial(try_logins, fleet, logins)) if logins else None
     facts = fleet.facts(*(item for item in reads if isinstance(item, Section)))
-    if Section.QNETD in reads:
+    if QNETD in reads:
         facts = replace(facts, qnetd=ask_qnetd(fleet, server))
     return replace(facts, logins=login_results()) if login_results else facts
 

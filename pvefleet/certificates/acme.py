@@ -20,12 +20,13 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED, Command, Lane, Procedure, Step
-from pvefleet.facts.acme import AcmeFacts
-from pvefleet.facts.certificates import CUSTOM
+from pvefleet.facts.acme import ACME, AcmeFacts
+from pvefleet.facts.certificates import CERTIFICATES, CUSTOM
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.detached import TASKS
 from pvefleet.facts.section import Section
 
-_READS = frozenset({Section.ACME})
+_READS = frozenset({ACME})
 _SECONDS = 120.0
 _WITHIN = 10.0
 _DATA = "the DNS plugin's API data"
@@ -229,7 +230,7 @@ class Order(Procedure[Before]):
     """
 
     name: ClassVar[str] = "cluster.acme-order"
-    reads: ClassVar[frozenset[Section]] = frozenset({Section.ACME, Section.CERTIFICATES, Section.TASKS})
+    reads: ClassVar[frozenset[Section]] = frozenset({ACME, CERTIFICATES, TASKS})
     keeps_backup: ClassVar[bool] = True
     premise_type: ClassVar[type[Before]] = Before
     status_command: ClassVar[str] = f"{PROGRAM} cluster.acme-status"

@@ -18,11 +18,11 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import backup_on_node
 from pvefleet.engine.procedure import REFUSED, Command, Lane, NothingToDo, Procedure, Step
-from pvefleet.facts.certificates import CUSTOM
+from pvefleet.facts.certificates import CERTIFICATES, CUSTOM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 
-_READS = frozenset({Section.CERTIFICATES})
+_READS = frozenset({CERTIFICATES})
 _SECONDS = 60.0
 _KEY = "the private key"
 

@@ -18,7 +18,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
-from pvefleet.facts.certificates import AUTHORITY, NODE
+from pvefleet.facts.certificates import AUTHORITY, CERTIFICATES, NODE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 
@@ -51,7 +51,7 @@ class RenewCertificates(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "cluster.renew-certs"
-    reads: ClassVar[frozenset[Section]] = frozenset({Section.CERTIFICATES})
+    reads: ClassVar[frozenset[Section]] = frozenset({CERTIFICATES})
     keeps_backup: ClassVar[bool] = True
     members_alone: ClassVar[bool] = True
     premise_type: ClassVar[type[Premise]] = Premise

@@ -24,6 +24,9 @@ from pvefleet.corosync import corosync_change
 from pvefleet.corosync.write_corosync_conf import digest
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
+from pvefleet.facts.corosync import COROSYNC, COROSYNC_START
+from pvefleet.facts.fallback import FALLBACK
+from pvefleet.facts.health import HEALTH
 from pvefleet.facts.section import Section
 from pvefleet.findings.changes import (
     NO_CONF_SOURCE,
@@ -35,7 +38,7 @@ from pvefleet.findings.changes import (
 _LOOK = 5.0
 _HOLD = 3.0
 _NO_SOURCE = "no reference corosync.conf is available: the other nodes are not quorate, or their configurations differ"
-_STEP_READS = frozenset({Section.COROSYNC, Section.FALLBACK})
+_STEP_READS = frozenset({COROSYNC, FALLBACK})
 
 _PUT = """\
 set -eu
@@ -137,9 +140,7 @@ class RefreshNode(Procedure[Premise]):
     """Copy the cluster's corosync.conf to a node and start corosync on it."""
 
     name: ClassVar[str] = "cluster.refresh-node"
-    reads: ClassVar[frozenset[Section]] = frozenset(
-        {Section.COROSYNC, Section.COROSYNC_START, Section.HEALTH, Section.FALLBACK}
-    )
+    reads: ClassVar[frozenset[Section]] = frozenset({COROSYNC, COROSYNC_START, HEALTH, FALLBACK})
     keeps_backup: ClassVar[bool] = True
     premise_type: ClassVar[type[Premise]] = Premise
     members_alone: ClassVar[bool] = True
@@ -227,7 +228,7 @@ class RefreshNode(Procedure[Premise]):
                     id=f"start/{node}",
                     title=f"start corosync on {node}",
                     reads=_STEP_READS,
-                    gate_reads=frozenset({Section.COROSYNC_START}),
+                    gate_reads=frozenset({COROSYNC_START}),
                     gate=(
                         cluster_unchanged,
                         has_conf,

@@ -21,6 +21,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, named
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.corosync import COROSYNC, COROSYNC_START
+from pvefleet.facts.ha import HA
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.section import Section
 from pvefleet.findings.restart import GUEST_MIGRATING, RESTART_COSTS_QUORUM, RESTART_UNDER_WATCHDOG
@@ -136,7 +138,7 @@ class RestartCorosync(Procedure[Premise]):
     """Restart corosync on one node at a time, by default on all nodes. Stop at the first node that does not rejoin."""
 
     name: ClassVar[str] = "cluster.restart-corosync"
-    reads: ClassVar[frozenset[Section]] = frozenset({Section.COROSYNC, Section.COROSYNC_START, Section.HA})
+    reads: ClassVar[frozenset[Section]] = frozenset({COROSYNC, COROSYNC_START, HA})
     premise_type: ClassVar[type[Premise]] = Premise
     members_alone: ClassVar[bool] = True
 

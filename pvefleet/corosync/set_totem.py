@@ -26,6 +26,9 @@ from pvefleet.corosync.totem import UNCHANGED, TotemPlan, links_follow_late, pla
 from pvefleet.corosync.totem_keys import lookup, parse_settings
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Remedy, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.corosync import COROSYNC, SETTINGS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.health import HEALTH
 from pvefleet.facts.section import Section
 
 _TOKEN = frozenset({"token", "token_coefficient"})
@@ -37,7 +40,7 @@ class SetTotem(Procedure[writing.Premise]):
     """Change the ``totem`` section of corosync.conf. Each setting is ``key=value``, or ``key=`` to remove the key."""
 
     name: ClassVar[str] = "cluster.set-totem"
-    reads: ClassVar[frozenset[Section]] = writing.READS | {Section.HEALTH}
+    reads: ClassVar[frozenset[Section]] = writing.READS | {HEALTH}
     keeps_backup: ClassVar[bool] = True
     premise_type: ClassVar[type[writing.Premise]] = writing.Premise
     members_alone: ClassVar[bool] = True
@@ -130,7 +133,7 @@ def _reload(premise: writing.Premise, version: int) -> Step:
     return Step(
         id=f"reload/{version}",
         title="reload corosync again to adjust the link timers to the new token timeout",
-        reads=frozenset({Section.COROSYNC, Section.SETTINGS, Section.HA}),
+        reads=frozenset({COROSYNC, SETTINGS, HA}),
         gate=gate,
         gate_timeout=timers.link_return,
         act=reload,

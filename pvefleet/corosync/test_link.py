@@ -26,6 +26,8 @@ from pvefleet.corosync.link_edit import link_numbers, link_port
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.fallback import DROP_TABLE as _TABLE
+from pvefleet.facts.fallback import FALLBACK
+from pvefleet.facts.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.findings.changes import LINK_CUT_UNDER_WATCHDOG, NO_OTHER_LINK
 from pvefleet.findings.totem import NO_SUCH_LINK
@@ -109,7 +111,7 @@ class TestLink(Procedure[Premise]):
     """Block one link on one node, verify that another link takes over, and unblock the link again."""
 
     name: ClassVar[str] = "cluster.test-link"
-    reads: ClassVar[frozenset[Section]] = frozenset({Section.HA, Section.FALLBACK})
+    reads: ClassVar[frozenset[Section]] = frozenset({HA, FALLBACK})
     premise_type: ClassVar[type[Premise]] = Premise
     members_alone: ClassVar[bool] = True
 

@@ -27,13 +27,14 @@ from pvefleet.corosync.link_edit import link_numbers
 from pvefleet.engine.cfs_locks import COROSYNC_CONF
 from pvefleet.engine.procedure import REFUSED, Command, Remedy, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.fallback import FOLDER, UNIT
-from pvefleet.facts.section import Section
+from pvefleet.facts.corosync import COROSYNC, COROSYNC_START
+from pvefleet.facts.fallback import FALLBACK, FOLDER, UNIT
+from pvefleet.facts.ha import HA
 from pvefleet.findings.changes import LINK_CHANGE_UNDER_WATCHDOG
 from pvefleet.ha import disarmed_ha
 
-_ROOM = frozenset({Section.COROSYNC_START})
-_STEP_READS = frozenset({Section.COROSYNC, Section.HA, Section.FALLBACK})
+_ROOM = frozenset({COROSYNC_START})
+_STEP_READS = frozenset({COROSYNC, HA, FALLBACK})
 READS = _STEP_READS | _ROOM
 """The sections that are needed to plan these steps."""
 _LOOK = 5.0

@@ -21,7 +21,7 @@ from pvefleet.drain.guest_verdicts import OFF
 from pvefleet.drain.startup_order import SiteGuest
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.failover.checks import sid
 from pvefleet.guests.guest_inventory import Guest, guest_inventory
 from pvefleet.guests.guest_lanes import PROGRAMS
@@ -113,7 +113,7 @@ def _step(id: str, verb: str, guests: Sequence[SiteGuest], commands: tuple[Comma
     return Step(
         id=id,
         title=f"{verb} onboot of {listed(names)}, which HA keeps stopped",
-        reads=frozenset({Section.GUEST_CONFIGS}),
+        reads=frozenset({GUEST_CONFIGS}),
         gate=(),
         parallel=True,
         act=commands,

@@ -23,15 +23,14 @@ from pvefleet.cluster import ceph_health
 from pvefleet.cluster.verdict import MET, Check, Verdict
 from pvefleet.core.finding import Finding
 from pvefleet.engine.procedure import Command, Step
-from pvefleet.facts.ceph import NOOUT_KEY
+from pvefleet.facts.ceph import CEPH, CEPH_STOP, NOOUT_KEY
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
 from pvefleet.findings.ceph import CEPH_NEEDS_NODE
 from pvefleet.findings.drain import NODE_HAS_CEPH
 
-BACK_READS = frozenset({Section.CEPH})
+BACK_READS = frozenset({CEPH})
 """The sections that these steps read, as do the checks that wait for Ceph to be healthy again."""
-READS = BACK_READS | {Section.CEPH_STOP}
+READS = BACK_READS | {CEPH_STOP}
 """The sections that the findings and the checks of :func:`may_go` read."""
 
 _SECONDS = 30.0

@@ -14,7 +14,10 @@ from pvefleet.drain.guest_verdicts import Medium
 from pvefleet.drain.stop_steps import stop_steps
 from pvefleet.engine.procedure import Command, Lane, Step, Use
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.room import ROOM
 from pvefleet.guests import gates, guest_state
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_state import GuestPromise
@@ -24,8 +27,8 @@ from pvefleet.migration.destination import Migration
 from pvefleet.migration.migrate import Migrate
 from pvefleet.replication.replication_steps import COPY_READS
 
-HA_READS = frozenset({Section.HA})
-_FITS = frozenset({Section.GUESTS, Section.HA, Section.ROOM, *COPY_READS})
+HA_READS = frozenset({HA})
+_FITS = frozenset({GUESTS, HA, ROOM, *COPY_READS})
 _ORDER_SECONDS = 30.0
 """The timeout of each ``ha-manager`` call, which waits up to 10 s for its lock."""
 _TAKEN_UP = 120.0
@@ -146,7 +149,7 @@ def eject_step(media: Sequence[Medium], node: str) -> Step:
     return Step(
         id=f"eject/{vmid}",
         title=f"eject the local ISO image {', '.join(medium.name for medium in media)} from VM {vmid}",
-        reads=frozenset({Section.GUEST_CONFIGS}),
+        reads=frozenset({GUEST_CONFIGS}),
         gate=(partial(cluster_health.pmxcfs_writable, node=node),),
         act=tuple(
             Command(node, ("qm", "set", str(vmid), f"--{medium.drive}", "none,media=cdrom"), _ORDER_SECONDS)

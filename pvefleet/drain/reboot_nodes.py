@@ -24,6 +24,11 @@ from pvefleet.drain.emptying import READS, Emptied, can_be_emptied, drain_impact
 from pvefleet.drain.guest_verdicts import GuestVerdicts, Wish
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_marks import GUEST_MARKS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.next_boot import NEXT_BOOT
+from pvefleet.facts.packages import PACKAGES
 from pvefleet.facts.section import Reads, Section
 from pvefleet.findings.reboots import GOES_ON_ELSEWHERE
 from pvefleet.guests import guest_state
@@ -76,7 +81,7 @@ class Reboot(Procedure[Premise]):
 
     name: ClassVar[str] = "node.reboot"
     depends_on: ClassVar[tuple[str, ...]] = ("quorum", "version", "guest_processes")
-    reads: ClassVar[frozenset[Section]] = READS | ceph_steps.READS | {Section.NEXT_BOOT}
+    reads: ClassVar[frozenset[Section]] = READS | ceph_steps.READS | {NEXT_BOOT}
     premise_type: ClassVar[type[Premise]] = Premise
     members_alone: ClassVar[bool] = True
 
@@ -192,9 +197,8 @@ class Reboot(Procedure[Premise]):
         return Step(
             id=f"reboot/{node}",
             title=f"reboot {node} and wait for it to rejoin the cluster",
-            reads=frozenset({Section.HA, Section.GUESTS, Section.GUEST_MARKS})
-            | (ceph_steps.BACK_READS if premise.ceph else frozenset()),
-            gate_reads=ceph_steps.READS | guest_state.READS | {Section.NEXT_BOOT},
+            reads=frozenset({HA, GUESTS, GUEST_MARKS}) | (ceph_steps.BACK_READS if premise.ceph else frozenset()),
+            gate_reads=ceph_steps.READS | guest_state.READS | {NEXT_BOOT},
             gate=(
                 partial(next_boot.watched, node=node),
                 cluster_health.all_nodes_are_members,
@@ -225,7 +229,7 @@ class Reboot(Procedure[Premise]):
         """Return the modified configuration files that the upgrades have kept."""
         if not self.update:
             return ()
-        return tuple(update_packages.kept_files(observe(frozenset({Section.PACKAGES})), self.nodes))
+        return tuple(update_packages.kept_files(observe(frozenset({PACKAGES})), self.nodes))
 
     def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
         """Name the guests that the run has stopped, and the nodes that it has not rebooted."""

@@ -27,6 +27,11 @@ from pvefleet.drain.guest_verdicts import SHUT_DOWN
 from pvefleet.drain.startup_order import SiteGuest, start_groups
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guest_marks import GUEST_MARKS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.failover.checks import sid
 from pvefleet.findings.site import (
@@ -46,9 +51,7 @@ from pvefleet.ha import disarmed_ha
 from pvefleet.ha.disarm import DisarmHa
 from pvefleet.ha.guest_steps import IGNORED, STARTED, settings_of
 
-READS = frozenset(
-    {Section.GUESTS, Section.GUEST_CONFIGS, Section.GUEST_MARKS, Section.HA, Section.TASKS, *ceph_steps.BACK_READS}
-)
+READS = frozenset({GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, TASKS, *ceph_steps.BACK_READS})
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,6 +17,9 @@ from pvefleet.drain.emptying import READS, Emptied, drain_impact, emptied, plan_
 from pvefleet.drain.guest_verdicts import Wish, guest_verdicts
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_marks import GUEST_MARKS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
 from pvefleet.facts.section import Reads, Section
 from pvefleet.guests import guest_state
 
@@ -106,7 +109,7 @@ class Shutdown(Procedure[Emptied]):
         return Step(
             id=f"off/{self.node}",
             title=f"shut down {self.node}",
-            reads=frozenset({Section.HA, Section.GUESTS, Section.GUEST_MARKS}),
+            reads=frozenset({HA, GUESTS, GUEST_MARKS}),
             gate_reads=ceph_steps.READS | guest_state.READS,
             gate=(
                 cluster_health.all_nodes_are_members,

@@ -16,11 +16,13 @@ from pvefleet.drain.startup_order import SiteGuest, StartGroup
 from pvefleet.engine.guard import BASE, CLUSTER_LOCK
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.procedure import Command, Step
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_marks import GUEST_MARKS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
 from pvefleet.guests import start_stop
 from pvefleet.guests.guest_lanes import PlacedGuest
 
-OFF_READS = frozenset({Section.GUESTS, Section.HA, Section.GUEST_MARKS})
+OFF_READS = frozenset({GUESTS, HA, GUEST_MARKS})
 _OFF = 600.0
 _TASKS_END = 900.0
 """Seconds to wait for a task that is still running on a node."""
@@ -60,7 +62,7 @@ def shutdown_step(group: StartGroup, boots: Boots, *, force: bool, gate: Sequenc
         {_place(guest): guest.startup.shutdown_timeout for guest in guests},
         id=f"down/{group.name}",
         title=f"shut down {_shown(group)}",
-        reads=frozenset({Section.HA}),
+        reads=frozenset({HA}),
         gate=gate,
         force=force,
         done=(partial(site_checks.shut_down, guests=guests, boots=boots),),

@@ -24,6 +24,10 @@ from pvefleet.drain.ceph_steps import CephBefore
 from pvefleet.drain.startup_order import SiteGuest, start_groups
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.failover.checks import sid
 from pvefleet.findings.site import SITE_NODE_SILENT, SITE_NOT_RECORDED
@@ -35,7 +39,7 @@ from pvefleet.ha import disarmed_ha
 from pvefleet.ha.disarm import ArmHa
 from pvefleet.ha.guest_steps import IGNORED, STARTED, settings_of
 
-READS = frozenset({Section.GUESTS, Section.GUEST_CONFIGS, Section.HA, Section.TASKS, *ceph_steps.BACK_READS})
+READS = frozenset({GUESTS, GUEST_CONFIGS, HA, TASKS, *ceph_steps.BACK_READS})
 _HA_STARTS = 600.0
 _CEPH = 900.0
 

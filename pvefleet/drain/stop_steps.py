@@ -20,7 +20,7 @@ from pvefleet.drain.emptying import Emptied
 from pvefleet.drain.guest_verdicts import StoppedGuest
 from pvefleet.engine.procedure import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.guests import GUESTS
 from pvefleet.guests import gates, guest_lanes, start_stop
 from pvefleet.guests.guest_lanes import PlacedGuest
 from pvefleet.guests.guest_marks import WORDS
@@ -88,7 +88,7 @@ def _ha_stop_steps(guest: StoppedGuest, place: PlacedGuest, shutdown: Step, thro
     stop = _set_state(guest, STOPPED, through, f"stop/{vmid}", f"set the HA state of {sid} to stopped")
     yield replace(
         stop,
-        gate_reads=frozenset({Section.GUESTS}),
+        gate_reads=frozenset({GUESTS}),
         gate=(*stop.gate, partial(gates.still_on, node=node, vmids=(vmid,)), *shutdown.done),
         done=(
             partial(_is_not_ignored, sid=sid),

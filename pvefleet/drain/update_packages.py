@@ -20,9 +20,12 @@ from pvefleet.drain import checks
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.detached import FOLDER
-from pvefleet.facts.packages import LISTS_READ, UPGRADED, PackageState
-from pvefleet.facts.section import Section
+from pvefleet.facts.detached import FOLDER, TASKS
+from pvefleet.facts.guest_marks import GUEST_MARKS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.packages import LISTS_READ, PACKAGES, UPGRADED, PackageState
+from pvefleet.facts.packages import UPGRADE as UPGRADE_SECTION
 from pvefleet.findings.reboots import (
     PACKAGES_GO,
     PACKAGES_HALF_DONE,
@@ -31,7 +34,7 @@ from pvefleet.findings.reboots import (
     UPGRADE_REMOVES_PROXMOX,
 )
 
-READS = frozenset({Section.PACKAGES, Section.TASKS, Section.UPGRADE})
+READS = frozenset({PACKAGES, TASKS, UPGRADE_SECTION})
 LISTS, UPGRADE = "package-lists", "upgrade"
 """The names of the tasks."""
 _LISTS_SECONDS = 600.0
@@ -197,7 +200,7 @@ def upgrade_steps(node: str, since: int, patience: float) -> Iterator[Step]:
     yield Step(
         id=f"lists/{node}",
         title=f"run apt-get update on {node}",
-        reads=frozenset({Section.PACKAGES, Section.TASKS}),
+        reads=frozenset({PACKAGES, TASKS}),
         gate=(partial(detached_tasks.idle, node=node, task=LISTS),),
         act=(_read_lists(node, number),),
         done=(partial(_lists_are_new, node=node, number=number),),
@@ -208,8 +211,8 @@ def upgrade_steps(node: str, since: int, patience: float) -> Iterator[Step]:
     yield Step(
         id=f"upgrade/{node}",
         title=f"upgrade the packages on {node}",
-        reads=frozenset({Section.PACKAGES, Section.TASKS}),
-        gate_reads=frozenset({Section.UPGRADE, Section.HA, Section.GUESTS, Section.GUEST_MARKS}),
+        reads=frozenset({PACKAGES, TASKS}),
+        gate_reads=frozenset({UPGRADE_SECTION, HA, GUESTS, GUEST_MARKS}),
         gate=(
             partial(detached_tasks.idle, node=node, task=UPGRADE),
             partial(allowed, node=node),

@@ -12,7 +12,8 @@ from pvefleet.evidence.evidence_record import evidence
 from pvefleet.evidence.liveness_monitor import LivenessMonitor
 from pvefleet.evidence.watch import GIVEN_UP
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.departure import EVIDENCE
+from pvefleet.facts.ha import HA
 from pvefleet.fleet.fleet import Fleet
 
 
@@ -53,7 +54,7 @@ def gather(
     # A single request needs no second round.
     active_monitor = monitor or LivenessMonitor(fleet, every=GIVEN_UP)
     active_monitor.begin(entries)
-    facts = facts or fleet.facts(Section.HA, Section.EVIDENCE)
+    facts = facts or fleet.facts(HA, EVIDENCE)
     with fleet.waits.signs_of_life(names):
         sightings, statements = active_monitor.seen(entries, facts), words or {}
     if monitor is None:

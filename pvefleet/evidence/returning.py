@@ -28,14 +28,15 @@ from pvefleet.core.inventory import NodeEntry
 from pvefleet.engine.copies import Known, KnownRun
 from pvefleet.engine.journal import history, state
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION
 from pvefleet.findings.config import NOT_IN_NODELIST
 from pvefleet.findings.failover import MEMBER_UNREAD, WRITES_NOBODY_ELSE_HAS
 from pvefleet.findings.quorum import EXPECTED_VOTES_SET_BY_HAND
 from pvefleet.findings.removal import MUST_NOT_BOOT_AGAIN
 from pvefleet.findings.runs import CHANGE_NOT_OVER
 
-READS = (Section.HA, Section.REPLICATION)
+READS = (HA, REPLICATION)
 REFUSING = frozenset({MUST_NOT_BOOT_AGAIN.code, CHANGE_NOT_OVER.code})
 """Codes that block a power-on and cannot be accepted, in addition to critical findings."""
 

@@ -12,7 +12,7 @@ from pvefleet.cluster import expected_votes as expected
 from pvefleet.core.errors import PvefleetError, Refused
 from pvefleet.core.program import PROGRAM
 from pvefleet.expected_votes.procedure import Expected
-from pvefleet.facts.section import Section
+from pvefleet.facts.departure import EVIDENCE
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.skipped_node import among
 from pvefleet.views.present import present_aside
@@ -50,7 +50,7 @@ def keep(fleet: Fleet, held: KeptVotes, options: ChangeOptions) -> Any:
 
 def _reports(fleet: Fleet, procedure: Expected, options: ChangeOptions, first: Any) -> Iterator[Any]:
     yield first
-    facts = fleet.facts(Section.EVIDENCE)
+    facts = fleet.facts(EVIDENCE)
     names = expected.present(facts)
     offline_since = {name: departure.died_at(facts, name) for name in expected.absent(facts)}
     survivors = among(fleet, replace(facts, nodes=tuple(node for node in facts.nodes if node.name in names)))
@@ -58,7 +58,7 @@ def _reports(fleet: Fleet, procedure: Expected, options: ChangeOptions, first: A
     refusals = 0
     while True:
         fleet.environment.pause(_EVERY)
-        facts = survivors.facts(Section.EVIDENCE)
+        facts = survivors.facts(EVIDENCE)
         if rejoined := [name for name in expected.present(facts) if name not in names]:
             present_aside(f"stopped holding expected votes: {', '.join(rejoined)} rejoined the cluster")
             return

@@ -22,6 +22,8 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.evidence.checks import sentence
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.departure import EVIDENCE
+from pvefleet.facts.ha import HA
 from pvefleet.facts.section import Section
 
 _COMMAND_SECONDS = 10.0
@@ -63,7 +65,7 @@ class Expected(Procedure[Premise]):
     """Lower expected votes. *off* says how each node is known to be off, if no BMC can confirm it."""
 
     name: ClassVar[str] = "cluster.expected"
-    reads: ClassVar[frozenset[Section]] = frozenset({Section.HA, Section.EVIDENCE})
+    reads: ClassVar[frozenset[Section]] = frozenset({HA, EVIDENCE})
     premise_type: ClassVar[type[Premise]] = Premise
     members_alone: ClassVar[bool] = True
 

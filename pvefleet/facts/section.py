@@ -9,7 +9,7 @@ A command requests it with ``fleet.facts(POOLS)`` and reads its value with ``nod
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from functools import cache
 from importlib import import_module
@@ -20,20 +20,7 @@ from pvefleet.facts.sources import Alike, Answers, Source
 T_co = TypeVar("T_co", covariant=True)
 
 
-class _EnumSpelling(type):
-    """Resolves ``Section.HA`` and ``*Section`` until all callers import the section objects."""
-
-    def __getattr__(cls, name: str) -> Section:
-        section = all_sections().get(name.lower().replace("_", "-")) if name.isupper() else None
-        if section is None:
-            raise AttributeError(name)
-        return section
-
-    def __iter__(cls) -> Iterator[Section]:
-        return iter(all_sections().values())
-
-
-class Section(metaclass=_EnumSpelling):
+class Section:
     """A named group of sources that are read together.
 
     A plain section has no value of its own: its sources feed the fields of :class:`NodeFacts` or another section.

@@ -15,7 +15,8 @@ from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.engine.procedure import REFUSED, Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.zfs import ZFS
 from pvefleet.failover import takeover
 from pvefleet.failover.decision import Relocated
 from pvefleet.failover.failover_jobs import jobs_around
@@ -31,7 +32,7 @@ from pvefleet.guests.target_node import TargetNode
 from pvefleet.replication.replication_steps import COPY_READS, WITHIN
 
 _SECONDS = 30.0
-_READS = frozenset({Section.GUESTS, *COPY_READS})
+_READS = frozenset({GUESTS, *COPY_READS})
 
 _BACK = f"""\
 if ls /etc/pve/local/*/"$1.conf" >/dev/null 2>&1; then
@@ -163,7 +164,7 @@ def _back_step(one: FromCopy) -> Step:
     return Step(
         id=f"back/{guest.vmid}",
         title=f"roll back the disks of guest {guest.vmid} on {guest.target} to their last common snapshot",
-        reads=frozenset({Section.ZFS}),
+        reads=frozenset({ZFS}),
         gate_reads=_READS,
         gate=(
             partial(gates.still_on, node=one.source, vmids=(guest.vmid,)),
@@ -192,8 +193,8 @@ def _take_step(one: FromCopy, names: tuple[str, str]) -> Step:
     back = Step(
         id=f"give/{guest.vmid}",
         title=f"move the configuration of guest {guest.vmid} back to {one.source}",
-        reads=frozenset({Section.GUESTS}),
-        gate_reads=frozenset({Section.ZFS}),
+        reads=frozenset({GUESTS}),
+        gate_reads=frozenset({ZFS}),
         gate=(writable, partial(takeover.untouched, guests=(guest,), lost=one.source)),
         act=(_move(guest.target, new, old),),
         done=(partial(gates.still_on, node=one.source, vmids=(guest.vmid,)),),
@@ -204,7 +205,7 @@ def _take_step(one: FromCopy, names: tuple[str, str]) -> Step:
         title=(
             f"move the configuration of guest {guest.vmid} from {one.source} to {guest.target}, which has its replica"
         ),
-        reads=frozenset({Section.GUESTS}),
+        reads=frozenset({GUESTS}),
         gate_reads=_READS,
         gate=(
             writable,

@@ -23,8 +23,18 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, Procedure, SafetyCritical, Step
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.evidence.checks import sentence
+from pvefleet.facts.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.departure import EVIDENCE
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.mentions import MENTIONS
+from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.facts.room import ROOM
 from pvefleet.facts.section import Section
+from pvefleet.facts.zfs import ZFS
 from pvefleet.failover import data_loss, failover_findings, failover_jobs
 from pvefleet.failover.checks import Wish, decide, last_possible_write
 from pvefleet.failover.decision import Decision, Relocated
@@ -78,17 +88,17 @@ class Failover(Procedure[Premise]):
     depends_on: ClassVar[tuple[str, ...]] = ("quorum", SafetyCritical("replication.jobs"))
     reads: ClassVar[frozenset[Section]] = frozenset(
         {
-            Section.GUESTS,
-            Section.GUEST_CONFIGS,
-            Section.REPLICATION,
-            Section.REPLICATION_CONFIG,
-            Section.HA,
-            Section.ZFS,
-            Section.ROOM,
-            Section.TASKS,
-            Section.MENTIONS,
-            Section.EVIDENCE,
-            Section.BLACK_BOX,
+            GUESTS,
+            GUEST_CONFIGS,
+            REPLICATION,
+            REPLICATION_CONFIG,
+            HA,
+            ZFS,
+            ROOM,
+            TASKS,
+            MENTIONS,
+            EVIDENCE,
+            BLACK_BOX,
         }
     )
     premise_type: ClassVar[type[Premise]] = Premise

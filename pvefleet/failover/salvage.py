@@ -18,8 +18,10 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import REFUSED, Command, Lane, NothingToDo, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.section import Section
+from pvefleet.facts.zfs import ZFS
 from pvefleet.guests import gates
 from pvefleet.guests.copies import moment_of
 from pvefleet.guests.guest_inventory import guest_inventory
@@ -159,7 +161,7 @@ class Salvage(Procedure[Premise]):
     """Rename the volumes on a returned node that hold unreplicated data of the selected guests."""
 
     name: ClassVar[str] = "guest.salvage"
-    reads: ClassVar[frozenset[Section]] = frozenset({Section.GUESTS, *COPY_READS})
+    reads: ClassVar[frozenset[Section]] = frozenset({GUESTS, *COPY_READS})
     stops_all: ClassVar[bool] = False
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} guest.list"
@@ -206,7 +208,7 @@ class Salvage(Procedure[Premise]):
         back = Step(
             id=f"back/{vmid}",
             title=f"restore the names of the old disks of guest {vmid} on {self.node}",
-            reads=frozenset({Section.ZFS}),
+            reads=frozenset({ZFS}),
             gate=(partial(without, node=self.node, datasets=tuple(volume.dataset for volume in volumes)),),
             act=(self._rename(vmid, [(volume.aside, volume.dataset) for volume in volumes]),),
             done=(partial(back_in_place, node=self.node, volumes=volumes),),
@@ -215,7 +217,7 @@ class Salvage(Procedure[Premise]):
         return Step(
             id=f"aside/{vmid}",
             title=f"rename the old disks of guest {vmid} on {self.node} to protect them from replication",
-            reads=frozenset({Section.ZFS, Section.GUESTS}),
+            reads=frozenset({ZFS, GUESTS}),
             gate=(
                 partial(gates.speaks, node=self.node),
                 partial(gates.taken, node=self.node, vmids=(vmid,)),

@@ -8,8 +8,8 @@ from functools import partial
 
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import Queued, Step
-from pvefleet.facts.detached import FOLDER
-from pvefleet.facts.section import Section
+from pvefleet.facts.detached import FOLDER, TASKS
+from pvefleet.facts.guests import GUESTS, MACHINE_STATES
 from pvefleet.failover import takeover
 from pvefleet.failover.decision import Relocated
 from pvefleet.failover.from_copy import promise_of
@@ -61,7 +61,7 @@ def start_steps(guests: Sequence[Relocated], handover: Handover) -> tuple[Step, 
         for order in sorted(groups, key=lambda position: (position is None, position or 0))
     ]
     if not steps:
-        reads = frozenset({Section.GUESTS, Section.TASKS})
+        reads = frozenset({GUESTS, TASKS})
         title = f"verify that {numbers(guests)} {'was' if len(guests) == 1 else 'were'} moved"
         last = Step(id="through", title=title, reads=reads, gate=(), act=(), done=(proof,), timeout=WITHIN)
         return (last,)
@@ -78,7 +78,7 @@ def health_step(guests: Sequence[Relocated]) -> Step:
     return replace(
         step,
         title=f"{step.title}, and that {numbers(vms)} can access {'its' if len(vms) == 1 else 'their'} disks",
-        reads=step.reads | {Section.MACHINE_STATES},
+        reads=step.reads | {MACHINE_STATES},
         allow_cached_facts=True,
         done=(*step.done, partial(takeover.machines_work, guests=vms)),
         timeout=VIEWS_SECONDS,

@@ -17,8 +17,13 @@ from pvefleet.cluster.verdict import Check
 from pvefleet.core.formatting import listed
 from pvefleet.engine import attempts
 from pvefleet.engine.procedure import REFUSED, Command, Step
-from pvefleet.facts.detached import FOLDER
-from pvefleet.facts.section import Section
+from pvefleet.facts.departure import EVIDENCE
+from pvefleet.facts.detached import FOLDER, TASKS
+from pvefleet.facts.guest_marks import GUEST_MARKS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION_CONFIG
+from pvefleet.facts.zfs import ZFS
 from pvefleet.failover import takeover
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests import gates, replication_jobs
@@ -27,7 +32,7 @@ from pvefleet.ha import ha_commands
 from pvefleet.ha.ha_commands import GivenUp
 from pvefleet.replication.replication_steps import COMMAND_SECONDS, WITHIN
 
-PROOF = frozenset({Section.HA, Section.EVIDENCE})
+PROOF = frozenset({HA, EVIDENCE})
 """The sections needed to confirm that a node is down."""
 FOLDERS = {"qemu": "qemu-server", "lxc": "lxc"}
 """The directory in which a node keeps the configurations of each guest type."""
@@ -110,7 +115,7 @@ def switch_step(
     return Step(
         id=name,
         title=f"{verb} {'replication job' if len(jobs) == 1 else 'replication jobs'} {listed(jobs)}",
-        reads=frozenset({Section.REPLICATION_CONFIG}),
+        reads=frozenset({REPLICATION_CONFIG}),
         gate=(partial(cluster_health.pmxcfs_writable, node=through), *gate),
         # Disabling is always safe, because a disabled job overwrites nothing.
         allow_cached_facts=not on,
@@ -191,7 +196,7 @@ def release_step(released: Sequence[tuple[str, str]], handover: Handover, given_
     back = Step(
         id="ha/back",
         title=f"return {listed(sids)} to HA management",
-        reads=frozenset({Section.HA}),
+        reads=frozenset({HA}),
         gate=(writable, home),
         act=ha_commands.look_after(handover.through, dict(released), given_up),
         done=tuple(partial(ha_commands.has_state, sid=sid, state=state) for sid, state in released),
@@ -200,7 +205,7 @@ def release_step(released: Sequence[tuple[str, str]], handover: Handover, given_
     return Step(
         id="ha/ignore",
         title=f"set the HA state of {listed(sids)} to ignored{ha_commands.told(given_up)}",
-        reads=frozenset({Section.HA, Section.TASKS}),
+        reads=frozenset({HA, TASKS}),
         gate_reads=PROOF,
         gate=(writable, partial(expected.absent_proven, names=(handover.lost,))),
         act=(ha_commands.ignore(handover.through, sids, given_up, key=handover.key),),
@@ -219,7 +224,7 @@ def back_step(node: str, guests: Sequence[Relocated], handover: Handover) -> Ste
     return Step(
         id=f"back/{node}",
         title=f"roll back the disks of {numbers(guests)} on {node} to their last common snapshot",
-        reads=frozenset({Section.ZFS, Section.TASKS}),
+        reads=frozenset({ZFS, TASKS}),
         gate_reads=PROOF,
         gate=(
             partial(expected.absent_proven, names=(handover.lost,)),
@@ -249,7 +254,7 @@ def take_step(guests: Sequence[Relocated], handover: Handover) -> Step:
     return Step(
         id="take",
         title=f"move the configuration of {numbers(guests)} from {handover.lost} to {', '.join(targets)}",
-        reads=frozenset({Section.GUESTS, Section.TASKS}),
+        reads=frozenset({GUESTS, TASKS}),
         gate_reads=PROOF,
         gate=(
             partial(expected.absent_proven, names=(handover.lost,)),
@@ -275,8 +280,8 @@ def _give_back_step(guests: Sequence[Relocated], handover: Handover) -> Step:
     return Step(
         id="take/back",
         title=f"move the configuration of {numbers(guests)} back to {handover.lost}",
-        reads=frozenset({Section.GUESTS}),
-        gate_reads=frozenset({Section.ZFS, Section.TASKS}),
+        reads=frozenset({GUESTS}),
+        gate_reads=frozenset({ZFS, TASKS}),
         gate=(
             partial(cluster_health.pmxcfs_writable, node=handover.through),
             *(partial(detached_rules.idle, node=node, task=name) for node, name in starts),
@@ -293,7 +298,7 @@ def unlock_step(guests: Sequence[Relocated], handover: Handover) -> Step:
     return Step(
         id="unlock",
         title=f"remove the stale lock from {numbers(guests)}",
-        reads=frozenset({Section.GUEST_MARKS, Section.TASKS}),
+        reads=frozenset({GUEST_MARKS, TASKS}),
         gate=(),
         act=tuple(
             attempts.attempt(

@@ -96,9 +96,10 @@ class Fleet:
     def facts(self, *sections: Section) -> ClusterFacts:
         """Collect BASE and *sections* from every node of the cluster, with one script and one round trip per node."""
         from pvefleet.facts import cluster, recording
+        from pvefleet.facts.base import BASE
 
         if self.offline is not None:
-            return cluster.assemble(replace(self.offline, sections=frozenset({Section.BASE, *sections})))
+            return cluster.assemble(replace(self.offline, sections=frozenset({BASE, *sections})))
         if self.replay is not None:
             return cluster.assemble(recording.load(self.replay, frozenset(sections)))
         raw, facts = self.look(*sections)

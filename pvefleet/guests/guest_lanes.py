@@ -7,12 +7,13 @@ from dataclasses import dataclass
 
 from pvefleet.engine.procedure import Command, Lane, Queued, Step, Use
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guest_marks import GUEST_MARKS
 from pvefleet.guests.guest_inventory import Guest
 from pvefleet.guests.guest_marks import WORDS
 from pvefleet.guests.guest_storages import shared_storages
 
-READS = frozenset({Section.GUEST_MARKS, Section.TASKS})
+READS = frozenset({GUEST_MARKS, TASKS})
 """The sections that the checks of such steps read. They are polled often, so the set is small."""
 TASK_SECONDS = 4 * 3600.0
 """The timeout of one task. It can be long, because a failure is noticed at once and no other task waits."""

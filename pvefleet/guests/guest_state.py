@@ -15,13 +15,15 @@ from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
 from pvefleet.core.formatting import count, listed
 from pvefleet.engine.procedure import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_tasks import GUEST_TASKS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
 from pvefleet.guests.guest_inventory import Guest
 from pvefleet.guests.guest_state_deviations import Deviation, GuestPromise, Outlook, deviations
 
 __all__ = ["GuestPromise"]
 
-READS = frozenset({Section.GUESTS, Section.GUEST_TASKS, Section.HA})
+READS = frozenset({GUESTS, GUEST_TASKS, HA})
 TIMEOUT = 180.0
 """Seconds to wait while nothing visibly happens to a guest. The CRM and the LRM each act once in 10 s."""
 _TRANSITION_TIMEOUT = 4 * 3600.0

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from pvefleet.facts.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.guest_list import guest_list
@@ -13,11 +16,11 @@ from pvefleet.guests.selector import Selector, TermKind, parse
 def list_guests(fleet: Fleet, text: str) -> GuestListReport:
     """Return the guests that the selector *text* selects. ``-H`` limits them to the named nodes."""
     selector = parse(text)
-    facts = fleet.facts(Section.GUESTS, Section.GUEST_CONFIGS, Section.BLACK_BOX)
+    facts = fleet.facts(GUESTS, GUEST_CONFIGS, BLACK_BOX)
     return guest_list(facts, selector, fleet.nodes_named)
 
 
 def read_for_selector(fleet: Fleet, selector: Selector, *sections: Section) -> ClusterFacts:
     """Read *sections*, and also the run state of the guests if *selector* depends on it."""
-    states = [Section.GUESTS] if selector.asks_for(TermKind.RUNNING, TermKind.STOPPED) else []
+    states = [GUESTS] if selector.asks_for(TermKind.RUNNING, TermKind.STOPPED) else []
     return fleet.facts(*sections, *states)

@@ -16,11 +16,13 @@ from functools import partial
 from pvefleet.cluster import detached_tasks
 from pvefleet.cluster.verdict import Check
 from pvefleet.engine.procedure import Command, Queued, Step
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.guests import gates
 from pvefleet.guests.guest_lanes import BEGIN_SECONDS, PROGRAMS, TASK_SECONDS, PlacedGuest
 
-READS = frozenset({Section.GUESTS, Section.TASKS})
+READS = frozenset({GUESTS, TASKS})
 MAX_PARALLEL = 4
 """How many guests a node starts or shuts down at the same time."""
 BOOT_TIMEOUT = 900

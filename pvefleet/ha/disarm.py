@@ -18,6 +18,9 @@ from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.evidence.checks import sentence
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.corosync import COROSYNC
+from pvefleet.facts.departure import EVIDENCE
+from pvefleet.facts.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.guests import guest_state
 from pvefleet.guests.guest_inventory import guest_inventory
@@ -52,7 +55,7 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class _SwitchHa(Procedure[Premise]):
-    reads: ClassVar[frozenset[Section]] = frozenset({Section.COROSYNC, Section.HA})
+    reads: ClassVar[frozenset[Section]] = frozenset({COROSYNC, HA})
     premise_type: ClassVar[type[Premise]] = Premise
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
@@ -131,7 +134,7 @@ class ArmHa(_SwitchHa):
     """
 
     name: ClassVar[str] = "ha.arm"
-    reads: ClassVar[frozenset[Section]] = _SwitchHa.reads | guest_state.READS | {Section.EVIDENCE}
+    reads: ClassVar[frozenset[Section]] = _SwitchHa.reads | guest_state.READS | {EVIDENCE}
 
     off: tuple[tuple[str, str], ...] = field(default=(), metadata=stored_as("off"))
 

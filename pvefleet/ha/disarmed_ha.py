@@ -19,12 +19,13 @@ from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.departure import EVIDENCE
+from pvefleet.facts.ha import HA
 from pvefleet.findings.restart import HA_NOT_DISARMABLE
 from pvefleet.ha import kept_states, stopped_ha
 
 _MOVING = frozenset({"migrate", "relocate", "fence", "recovery"})
-_READS = frozenset({Section.HA})
+_READS = frozenset({HA})
 _WITHIN = 120.0
 """Seconds. HA works in fixed cycles of 10 s: disarming takes about 20 s and arming about 30 s, sometimes longer."""
 _MANAGER_LOCK_TIMEOUT = 120.0
@@ -101,7 +102,7 @@ def arm_step(through: str, *, starts: Sequence[str] = ()) -> Step:
         id="ha/arm",
         title="arm HA again",
         reads=_READS,
-        gate_reads=frozenset({Section.EVIDENCE}),
+        gate_reads=frozenset({EVIDENCE}),
         gate=(may_arm, partial(cluster_health.pmxcfs_writable, node=through)),
         gate_timeout=_PATIENCE,
         act=(Command(through, ("ha-manager", "crm-command", "arm-ha"), _SECONDS),),

@@ -16,10 +16,10 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.ha import HA
 
 STARTED, STOPPED, DISABLED, IGNORED = "started", "stopped", "disabled", "ignored"
-READS = frozenset({Section.HA})
+READS = frozenset({HA})
 OPTIONS = ("max_restart", "max_relocate", "failback", "group", "comment")
 """The options of a resource besides its state. Options that later versions add are preserved unchanged."""
 DEFAULTS = {"max_restart": "1", "max_relocate": "1", "failback": "1"}

@@ -21,12 +21,12 @@ from pvefleet.engine import attempts
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import FOLDER
-from pvefleet.facts.section import Section
+from pvefleet.facts.ha import HA
 
 IGNORED = "ignored"
 DISABLED = "disabled"
 _ERROR = "error"
-_READS = frozenset({Section.HA})
+_READS = frozenset({HA})
 _WITHIN = 120.0
 """Seconds. The CRM works in fixed cycles of 10 s."""
 _SECONDS = 30.0

@@ -14,7 +14,12 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.section import Section
 from pvefleet.findings.ha import (
     GUEST_BOUND_TO_ITS_NODE,
@@ -51,9 +56,7 @@ class Premise:
 class _ManageGuests(Procedure[Premise]):
     """The base class of procedures that change HA resources. *guests* is a selector, as for ``guest.list``."""
 
-    reads: ClassVar[frozenset[Section]] = frozenset(
-        {Section.QUORUM, Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG}
-    )
+    reads: ClassVar[frozenset[Section]] = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG})
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} ha.status"
 

@@ -14,7 +14,13 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION_CONFIG
+from pvefleet.facts.room import ROOM
 from pvefleet.facts.section import Section
 from pvefleet.findings.ha import NODES_ALIKE, RULE_WITHOUT_NODE, RULE_WOULD_BE_DROPPED
 from pvefleet.guests.guest_state import GuestPromise
@@ -27,9 +33,7 @@ from pvefleet.ha.rule_request import RuleWish, wished_rule
 from pvefleet.ha.rule_settings import RuleSettings, require_rules, rules, with_rules
 
 _MOST_RULES = 4
-READS = frozenset(
-    {Section.QUORUM, Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG, Section.ROOM}
-)
+READS = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM})
 
 
 @dataclass(frozen=True, slots=True)

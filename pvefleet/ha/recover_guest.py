@@ -18,6 +18,8 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.findings.ha import GUESTS_SHUT_DOWN_BY_HA
 from pvefleet.guests import guest_state
@@ -152,7 +154,7 @@ class RecoverGuest(Procedure[Premise]):
             first = replace(_out(premise) if remove_first else _stopped(premise), restored_by=_BACK, undo=None)
             if self.way == RESTART:
                 lock_check = partial(unlocked, vmid=premise.vmid)
-                first = replace(first, gate=(*first.gate, lock_check), gate_reads=frozenset({Section.GUEST_CONFIGS}))
+                first = replace(first, gate=(*first.gate, lock_check), gate_reads=frozenset({GUEST_CONFIGS}))
             start_step = _back(premise, None if remove_first else replace(premise.before, state=DISABLED))
             yield Lane((first, start_step, *_verification(premise, running=True)))
 
@@ -177,7 +179,7 @@ def _widen(premise: Premise) -> tuple[Step, ...]:
         for rule in premise.rules
     )
     gate: tuple[Check, ...] = (ha_orders.takes_orders, partial(not_running, vmid=premise.vmid))
-    return tuple(replace(step, gate=(*step.gate, *gate), gate_reads=frozenset({Section.GUESTS})) for step in steps)
+    return tuple(replace(step, gate=(*step.gate, *gate), gate_reads=frozenset({GUESTS})) for step in steps)
 
 
 def _stopped(premise: Premise) -> Step:

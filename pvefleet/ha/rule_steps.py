@@ -15,11 +15,11 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.ha import HA
 from pvefleet.ha.ha_placement import followed
 from pvefleet.ha.rule_settings import NEGATIVE, POSITIVE, RuleSettings, groups, rules, with_rules
 
-READS = frozenset({Section.HA})
+READS = frozenset({HA})
 _SECONDS = 30.0
 """The timeout of each ``ha-manager`` call, which may wait 10 s for its lock."""
 _WITHIN = 30.0

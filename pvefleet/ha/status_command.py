@@ -9,7 +9,10 @@ from pvefleet.cluster.ha_view import ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report_fields import common
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA, HA_HISTORY
+from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.findings.replication import HA_NODE_WITHOUT_COPY
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.replication_cover import cover_findings
@@ -18,13 +21,13 @@ from pvefleet.ha.best_practices import best_practices
 from pvefleet.ha.checks import ha_report
 from pvefleet.ha.ha_placement import held
 
-_GUESTS = (Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG)
+_GUESTS = (GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG)
 """Sections that only read files. The status of storages can take seconds to read and is left to ``cluster.check``."""
 
 
 def ha_status(fleet: Fleet) -> HaReport:
     """Return the report of ``ha.status``."""
-    return with_best_practices(fleet.facts(Section.HA, Section.HA_HISTORY, *_GUESTS))
+    return with_best_practices(fleet.facts(HA, HA_HISTORY, *_GUESTS))
 
 
 def with_best_practices(facts: ClusterFacts) -> HaReport:

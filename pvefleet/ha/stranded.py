@@ -12,8 +12,13 @@ from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
+from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION_CONFIG
+from pvefleet.facts.room import ROOM
 from pvefleet.guests.fit import Doubt
 from pvefleet.guests.guest_list import choose
 from pvefleet.guests.node_fit import can_recover, needs_of
@@ -27,9 +32,7 @@ from pvefleet.ha.rule_request import not_an_ha_resource, sid_of
 from pvefleet.ha.rule_settings import groups, rules, with_group, with_rules
 from pvefleet.ha.rule_steps import RuleChange
 
-READS = frozenset(
-    {Section.QUORUM, Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG, Section.ROOM}
-)
+READS = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM})
 
 
 class Trouble(StrEnum):

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from pvefleet.core.errors import UsageError
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION_CONFIG
+from pvefleet.facts.room import ROOM
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.ha.rule_request import RuleWish
 from pvefleet.ha.rules_command import add
 from pvefleet.ha.what_if import Supposition, what_if
 from pvefleet.ha.what_if_report import WhatIfReport
 
-_READS = (Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG, Section.ROOM)
+_READS = (HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM)
 
 
 def suppose(fleet: Fleet, *, lost: str, drain: str, rule: str, wish: RuleWish) -> WhatIfReport:

@@ -14,6 +14,8 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.facts.section import Section
 from pvefleet.joining import checks as joining
 from pvefleet.joining import preflight
@@ -36,7 +38,7 @@ class Create(Procedure[Premise]):
     """Create a cluster whose only member is ``founder``."""
 
     name: ClassVar[str] = "cluster.create"
-    reads: ClassVar[frozenset[Section]] = frozenset({Section.PREFLIGHT, Section.TASKS})
+    reads: ClassVar[frozenset[Section]] = frozenset({PREFLIGHT, TASKS})
     keeps_backup: ClassVar[bool] = True
     premise_type: ClassVar[type[Premise]] = Premise
 
@@ -70,7 +72,7 @@ class Create(Procedure[Premise]):
                 Step(
                     id=f"create/{node}",
                     title=f"create cluster {premise.cluster} on {node}",
-                    reads=frozenset({Section.TASKS}),
+                    reads=frozenset({TASKS}),
                     gate=(partial(idle, node=node, task=_TASK),),
                     # The start command checks again that no earlier task is still running.
                     allow_cached_facts=True,

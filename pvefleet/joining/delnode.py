@@ -17,6 +17,8 @@ from pvefleet.cluster.verdict import Check
 from pvefleet.core.formatting import count
 from pvefleet.corosync.fallback import LOCK
 from pvefleet.engine.procedure import REFUSED, Command, Step
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.facts.section import Section
 from pvefleet.joining import checks as joining
 
@@ -127,7 +129,7 @@ def clear_step(leaving: Leaving, *, within: float) -> Step:
     node = leaving.node
     step = delnode_step(
         leaving,
-        reads=frozenset({Section.PREFLIGHT, Section.TASKS}),
+        reads=frozenset({PREFLIGHT, TASKS}),
         gate=(
             partial(detached.idle, node=node, task=joining.TASK),
             partial(joining.half_listed, node=node),

@@ -29,6 +29,9 @@ from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.detached import ended
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.facts.section import Login, Section
 from pvefleet.findings.preflight import CLUSTER_HAS_QDEVICE
 from pvefleet.joining import checks as joining
@@ -39,7 +42,7 @@ from pvefleet.joining.join_commands import bare, member_options
 from pvefleet.joining.restore_qdevice import able, drop_qdevice_step, restore_qdevice_step
 
 _LOOK = 5.0
-_READS = frozenset({Section.PREFLIGHT, Section.TASKS})
+_READS = frozenset({PREFLIGHT, TASKS})
 """Sections that all steps read, so that the facts that verify one step can be reused by the next step's gate."""
 
 
@@ -107,7 +110,7 @@ class Join(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "cluster.join"
-    reads: ClassVar[frozenset[Section]] = _READS | {Section.HA}
+    reads: ClassVar[frozenset[Section]] = _READS | {HA}
     keeps_backup: ClassVar[bool] = True
     premise_type: ClassVar[type[Premise]] = Premise
 

@@ -10,7 +10,8 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import key_of
 from pvefleet.core.node import Node, Outcome
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.ha import HA
+from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.joining import pairs
 from pvefleet.joining.candidates import candidates, with_own_address
@@ -21,7 +22,7 @@ from pvefleet.joining.preflight_report import preflight_report
 def preflight(fleet: Fleet, *, to: str, addresses: Sequence[str], suite: bool) -> PreflightReport:
     """Return the pre-check report for joining the targets to their cluster; without ``-H``, for all non-members."""
     require_cluster(fleet, to)
-    facts = fleet.facts(Section.PREFLIGHT, Section.HA)
+    facts = fleet.facts(PREFLIGHT, HA)
     selected = [entry for entry in fleet.targets if fleet.named or standing(facts, entry.name) is not Standing.MEMBER]
     chosen = with_own_address(facts, candidates(selected, addresses))
     pairs_found = ask_pairs(fleet, facts, chosen)

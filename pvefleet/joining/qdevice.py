@@ -24,12 +24,13 @@ from pvefleet.engine import detached
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.qnetd import KEYS_ON_THEIR_WAY
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.qnetd import KEYS_ON_THEIR_WAY, QNETD
 from pvefleet.facts.section import Section
 from pvefleet.joining import qnetd
 from pvefleet.joining.restore_qdevice import REMOVE_SECONDS, TASK, able, drop_qdevice_step, restore_qdevice_step
 
-_READS = frozenset({Section.QNETD, Section.TASKS})
+_READS = frozenset({QNETD, TASKS})
 _LOOK = 20.0
 _INSTALL_SECONDS = 300.0
 _ON_NODE, _ON_SERVER = "corosync-qdevice", "corosync-qnetd"

@@ -34,6 +34,10 @@ from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.evidence.checks import sentence
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.departure import EVIDENCE
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.mentions import MENTIONS
 from pvefleet.facts.section import Section
 from pvefleet.findings.removal import LEAVING_NODE_HAS_GUESTS
 from pvefleet.guests import guest_state, last_copy
@@ -47,7 +51,7 @@ from pvefleet.replication.replication_steps import COPY_READS
 _SHUTDOWN = 300.0
 """Seconds allowed for a node without guests to shut down and be confirmed off."""
 _LOOK = 15.0
-_PROOF = frozenset({Section.HA, Section.EVIDENCE})
+_PROOF = frozenset({HA, EVIDENCE})
 
 _TIDY = f"""\
 set -u
@@ -144,7 +148,7 @@ class RemoveNode(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "cluster.remove"
-    reads: ClassVar[frozenset[Section]] = _PROOF | {Section.MENTIONS} | READS
+    reads: ClassVar[frozenset[Section]] = _PROOF | {MENTIONS} | READS
     keeps_backup: ClassVar[bool] = True
     premise_type: ClassVar[type[Premise]] = Premise
 
@@ -326,7 +330,7 @@ class RemoveNode(Procedure[Premise]):
         step = Step(
             id=f"off/{node}",
             title=f"shut down {node} and verify that it is powered off",
-            reads=_PROOF | {Section.GUESTS},
+            reads=_PROOF | {GUESTS},
             gate_reads=COPY_READS,
             gate=(
                 partial(removal.empty, node=node, pve_name=name),
@@ -358,7 +362,7 @@ class RemoveNode(Procedure[Premise]):
         return Step(
             id="tidy",
             title=f"clean up /etc/pve for {listed(self.nodes)}: remove SSH keys and node directories without guests",
-            reads=frozenset({Section.MENTIONS}),
+            reads=frozenset({MENTIONS}),
             gate=(
                 *(partial(removal.unlisted, pve_name=name, staying=staying) for name in names),
                 partial(removal.well, staying=staying),

@@ -16,12 +16,16 @@ from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.detached import ended
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.facts.section import Login, Section
 from pvefleet.joining import remove_node, separation
 from pvefleet.joining.remove_node import RemoveNode
 from pvefleet.joining.separate import SECONDS, separate
 
-_READS = frozenset({Section.GUESTS, Section.HA, Section.PREFLIGHT, Section.TASKS})
+_READS = frozenset({GUESTS, HA, PREFLIGHT, TASKS})
 _LOOK = 20.0
 
 

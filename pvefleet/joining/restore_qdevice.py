@@ -11,7 +11,7 @@ from pvefleet.cluster.qdevice import votes_everywhere
 from pvefleet.cluster.standing_checks import in_cluster
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED, Command, Step
-from pvefleet.facts.section import Section
+from pvefleet.facts.detached import TASKS
 
 TASK = "qdevice"
 """Name of the detached task that sets up the QDevice."""
@@ -67,7 +67,7 @@ def restore_qdevice_step(through: str, host: str, *, within: float) -> Step:
     return Step(
         id="qdevice/setup",
         title=f"set up the QDevice on {host} again",
-        reads=frozenset({Section.TASKS}),
+        reads=frozenset({TASKS}),
         gate=(
             partial(in_cluster, check=cluster_health.all_nodes_are_members),
             partial(in_cluster, check=cluster_health.one_config),

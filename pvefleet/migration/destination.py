@@ -16,7 +16,10 @@ from pvefleet.cluster.status import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.health import HOST_KEY
+from pvefleet.facts.room import ROOM
 from pvefleet.failover.checks import sid, storages_of, under_ha
 from pvefleet.failover.from_copy import FromCopy, from_copy
 from pvefleet.findings.failover import WRITES_NOBODY_ELSE_HAS
@@ -38,7 +41,7 @@ from pvefleet.migration.storage_capacity import free_space, tight
 from pvefleet.replication import job_run
 from pvefleet.replication.replication_steps import COPY_READS
 
-READS = frozenset({Section.GUESTS, Section.HA, Section.HOST_KEY, Section.ROOM, *COPY_READS, *guest_lanes.READS})
+READS = frozenset({GUESTS, HA, HOST_KEY, ROOM, *COPY_READS, *guest_lanes.READS})
 """The sections needed to decide whether a guest can migrate to a node."""
 
 

@@ -22,7 +22,12 @@ from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Command, Lane, NothingToDo, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.health import HOST_KEY
+from pvefleet.facts.room import ROOM
 from pvefleet.facts.section import Section
+from pvefleet.facts.zfs import ZFS
 from pvefleet.failover import from_copy, salvage
 from pvefleet.failover.data_loss import worst_loss
 from pvefleet.failover.from_copy import FromCopy
@@ -107,9 +112,7 @@ def _meant(premise: Premise) -> list[str]:
 class _Migrating(Procedure[Premise]):
     """The base of the three migration procedures. *to* is the target node, and *guests* is the selector."""
 
-    reads: ClassVar[frozenset[Section]] = frozenset(
-        {Section.GUESTS, Section.HA, Section.HOST_KEY, Section.ROOM, *COPY_READS, *guest_lanes.READS}
-    )
+    reads: ClassVar[frozenset[Section]] = frozenset({GUESTS, HA, HOST_KEY, ROOM, *COPY_READS, *guest_lanes.READS})
     stops_all: ClassVar[bool] = False
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} guest.list"
@@ -303,14 +306,14 @@ def _orders(plan: MigrationPlan) -> tuple[MoveOrder, ...]:
 def _unused(guest: Migration, step: Step) -> Step:
     """Add the gate that the guest is not running on its target, because the step writes to its disks there."""
     not_running = partial(gates.does_not_run, node=guest.target, vmid=guest.vmid)
-    return replace(step, gate=(*step.gate, not_running), gate_reads=step.gate_reads | {Section.GUESTS})
+    return replace(step, gate=(*step.gate, not_running), gate_reads=step.gate_reads | {GUESTS})
 
 
 def _clear_step(guest: Migration) -> Step:
     return Step(
         id=f"clear/{guest.vmid}",
         title=f"remove the old cloud-init image of guest {guest.vmid} on {guest.target}",
-        reads=frozenset({Section.ZFS}),
+        reads=frozenset({ZFS}),
         gate=(),
         act=tuple(Command(guest.target, ("zfs", "destroy", name), COMMAND_SECONDS) for name in guest.in_the_way),
         done=(partial(salvage.without, node=guest.target, datasets=guest.in_the_way),),

@@ -14,6 +14,8 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.health import HOST_KEY
 from pvefleet.facts.section import Section
 from pvefleet.findings.jobs import JOBS_NOT_ASKED_FOR
 from pvefleet.guests import last_copy, replication_jobs
@@ -58,7 +60,7 @@ class ApplyJobs(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "replication.apply"
-    reads: ClassVar[frozenset[Section]] = COPY_READS | {Section.GUESTS, Section.HOST_KEY}
+    reads: ClassVar[frozenset[Section]] = COPY_READS | {GUESTS, HOST_KEY}
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} replication.status"
 

@@ -12,6 +12,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.guests import replication_jobs
 from pvefleet.guests.copy_fit import nothing_lost, overwritten
@@ -42,7 +43,7 @@ class Premise:
 class _ChangeJob(Procedure[Premise]):
     """Base class of the procedures that change one job. The job must exist and must not be marked for removal."""
 
-    reads: ClassVar[frozenset[Section]] = frozenset({Section.REPLICATION})
+    reads: ClassVar[frozenset[Section]] = frozenset({REPLICATION})
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} replication.status"
 

@@ -12,6 +12,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.health import HOST_KEY
 from pvefleet.facts.section import Section
 from pvefleet.guests import replication_jobs
 from pvefleet.guests.copy_fit import copied_already, fit_findings
@@ -34,7 +35,7 @@ class CreateJob(Procedure[Premise]):
     """Create a replication job."""
 
     name: ClassVar[str] = "replication.create"
-    reads: ClassVar[frozenset[Section]] = COPY_READS | {Section.HOST_KEY}
+    reads: ClassVar[frozenset[Section]] = COPY_READS | {HOST_KEY}
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} replication.status"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pvefleet.cluster.replication import ReplicationLogReport
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.facts import recording
-from pvefleet.facts.section import Section
+from pvefleet.facts.replication import REPLICATION
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.replication.checks import log_owner, replication_log
 
@@ -17,7 +17,7 @@ _SECONDS = 20.0
 
 def read_log(fleet: Fleet, job: str) -> ReplicationLogReport:
     """Return the last lines of every job's log, or the complete log of the job given with ``--job``."""
-    facts = fleet.facts(Section.REPLICATION)
+    facts = fleet.facts(REPLICATION)
     owner = log_owner(facts, job) if job else None
     log = _whole_log(fleet, owner, job) if owner else None
     return replication_log(facts, job=job, whole=None if log is None else log.decode("utf-8", "replace").splitlines())

@@ -15,6 +15,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.health import HOST_KEY
 from pvefleet.facts.section import Section
 from pvefleet.guests import replication_jobs
 from pvefleet.guests.copy_fit import overwritten
@@ -44,7 +45,7 @@ class RunJob(Procedure[Premise]):
     """Run a replication job now."""
 
     name: ClassVar[str] = "replication.run"
-    reads: ClassVar[frozenset[Section]] = COPY_READS | {Section.HOST_KEY}
+    reads: ClassVar[frozenset[Section]] = COPY_READS | {HOST_KEY}
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} replication.status"
 

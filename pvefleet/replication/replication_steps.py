@@ -15,12 +15,15 @@ from pvefleet.cluster import cluster_health
 from pvefleet.cluster.verdict import Check
 from pvefleet.core.formatting import listed
 from pvefleet.engine.procedure import Command, Step
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
+from pvefleet.facts.zfs import ZFS
 from pvefleet.guests import last_copy, replication_jobs
 from pvefleet.guests.replication_jobs import JobSettings
 
-READS = frozenset({Section.REPLICATION})
-COPY_READS = frozenset({Section.REPLICATION, Section.GUEST_CONFIGS, Section.ZFS})
+READS = frozenset({REPLICATION})
+COPY_READS = frozenset({REPLICATION, GUEST_CONFIGS, ZFS})
 """The sections needed to determine whether a run or a removal would destroy data on the target."""
 COMMAND_SECONDS = 30.0
 """Timeout of ``pvesr``. It takes a second, and waits up to ten more if another process is writing the file."""

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from pvefleet.cluster.replication import ReplicationReport
-from pvefleet.facts.section import Section
+from pvefleet.facts.black_box import BLACK_BOX
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.list_command import read_for_selector
 from pvefleet.guests.selector import parse
@@ -13,8 +16,6 @@ from pvefleet.replication.checks import replication_report
 def list_copies(fleet: Fleet, text: str, *, problems: bool) -> ReplicationReport:
     """Return the replication jobs of the guests that *text* selects; with *problems*, only the unhealthy jobs."""
     selector = parse(text)
-    facts = read_for_selector(
-        fleet, selector, Section.REPLICATION, Section.GUEST_CONFIGS, Section.HA, Section.BLACK_BOX
-    )
+    facts = read_for_selector(fleet, selector, REPLICATION, GUEST_CONFIGS, HA, BLACK_BOX)
     rpo_seconds = fleet.policy.rpo_seconds
     return replication_report(facts, selector, fleet.nodes_named, rpo_seconds=rpo_seconds, problems=problems)

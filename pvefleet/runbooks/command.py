@@ -10,8 +10,9 @@ from pvefleet.cluster.report_fields import cluster_name, common
 from pvefleet.core.errors import Refused, SourceUnread, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.engine.acceptance import require_fit, weigh
+from pvefleet.facts.backups import BACKUPS
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.zfs import ZFS
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks import checks
 from pvefleet.runbooks.filled import Filled
@@ -143,7 +144,7 @@ def looked_at(fleet: Fleet, name: str, settings: Sequence[str], language: str) -
     """Read a runbook and the cluster. Listing backups can be slow, so it is done only if the runbook uses them."""
     runbook = in_language(named(fleet.environment, name), spoken(fleet, language)).read()
     given = read_settings(settings)
-    sections = (Section.ZFS, *([Section.BACKUPS] if ".backup" in repr(runbook) else []))
+    sections = (ZFS, *([BACKUPS] if ".backup" in repr(runbook) else []))
     facts, check = checked(fleet, *sections)
     if not fleet.replay and unread_findings(runbook, given, facts):
         # On a busy node, a single timeout is common.

@@ -15,9 +15,15 @@ from pvefleet.cluster.report_fields import common
 from pvefleet.cluster.timers import cluster_timers
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import duration, span
+from pvefleet.facts.backups import BACKUPS
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.section import Section
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.room import ROOM
+from pvefleet.facts.zfs import ZFS
 from pvefleet.failover.checks import Wish, clock_of, decide, storages_of
 from pvefleet.failover.decision import NotMoved, Relocated
 from pvefleet.findings import drill as kinds
@@ -39,8 +45,8 @@ from pvefleet.runbooks.ha_fates import ha_fates
 from pvefleet.runbooks.values import pool_failures, pools_unread
 
 READS = (
-    *(Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION, Section.HA),
-    *(Section.ZFS, Section.ROOM, Section.BACKUPS),
+    *(GUESTS, GUEST_CONFIGS, REPLICATION, HA),
+    *(ZFS, ROOM, BACKUPS),
 )
 
 _BY_HA, _WITH_MANAGER = 141, 187

@@ -14,8 +14,14 @@ from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.detached import queue_ended
 from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.replication import REPLICATION_CONFIG
+from pvefleet.facts.room import STORAGES
 from pvefleet.facts.section import Section
+from pvefleet.facts.zfs import ZFS
 from pvefleet.findings.snapshots import NO_SNAPSHOT_POSSIBLE, SNAPSHOT_NAME_TAKEN_ON_DISK
 from pvefleet.guests import guest_marks
 from pvefleet.guests.guest_inventory import Guest
@@ -62,8 +68,8 @@ class CreateSnapshots(Procedure[Premise]):
     name: ClassVar[str] = "snapshot.create"
     reads: ClassVar[frozenset[Section]] = frozenset(
         {
-            *(Section.QUORUM, Section.GUEST_CONFIGS, Section.GUESTS),
-            *(Section.REPLICATION_CONFIG, Section.STORAGES, Section.ZFS),
+            *(QUORUM, GUEST_CONFIGS, GUESTS),
+            *(REPLICATION_CONFIG, STORAGES, ZFS),
             *READS,
         }
     )
@@ -149,8 +155,8 @@ class CreateSnapshots(Procedure[Premise]):
         """Report how far apart in time the snapshots of a group were taken."""
         if not self.group:
             return ()
-        ram_sections = {Section.ZFS, Section.REPLICATION_CONFIG} if premise.with_ram else set[Section]()
-        facts = observe(frozenset({Section.GUEST_CONFIGS, *ram_sections}))
+        ram_sections = {ZFS, REPLICATION_CONFIG} if premise.with_ram else set[Section]()
+        facts = observe(frozenset({GUEST_CONFIGS, *ram_sections}))
         vmids = [place.vmid for place in premise.guests]
         return (snapshot_guests.apart(facts, vmids, name=premise.name, with_ram=premise.with_ram),)
 

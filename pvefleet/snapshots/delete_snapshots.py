@@ -17,8 +17,14 @@ from pvefleet.core.formatting import count, listed, named
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.detached import queue_ended
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
+from pvefleet.facts.volumes import VOLUMES
+from pvefleet.facts.zfs import ZFS
 from pvefleet.findings.snapshots import GUESTS_WITHOUT_DISKS, SNAPSHOTS_UNKNOWN
 from pvefleet.guests import guest_marks, lost_disks, snapshot_disks
 from pvefleet.guests.guest_inventory import Guest
@@ -112,9 +118,7 @@ class _Deletion(Procedure[Premise]):
         accepted: the accepted risks, as ``CODE:SUBJECT``.
     """
 
-    reads: ClassVar[frozenset[Section]] = frozenset(
-        {Section.QUORUM, Section.GUEST_CONFIGS, Section.GUESTS, Section.REPLICATION, Section.ZFS, *READS}
-    )
+    reads: ClassVar[frozenset[Section]] = frozenset({QUORUM, GUEST_CONFIGS, GUESTS, REPLICATION, ZFS, *READS})
     stops_all: ClassVar[bool] = False
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} guest.list"
@@ -191,7 +195,7 @@ class DeleteSnapshots(_Deletion):
     """Delete the named snapshot from each guest that has it."""
 
     name: ClassVar[str] = "snapshot.delete"
-    reads: ClassVar[frozenset[Section]] = _Deletion.reads | {Section.VOLUMES}
+    reads: ClassVar[frozenset[Section]] = _Deletion.reads | {VOLUMES}
 
     snapshot: str
 
@@ -298,7 +302,7 @@ def replicate(job: JobToRun) -> Step:
     step = run_step(job.place, since=job.since, within=job.within)
     return replace(
         step,
-        reads=step.reads | {Section.ZFS, Section.GUEST_CONFIGS},
+        reads=step.reads | {ZFS, GUEST_CONFIGS},
         done=(partial(snapshot_disks.job_has_copied, place=job.place),),
         settled=step.done,
     )

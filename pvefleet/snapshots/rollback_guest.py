@@ -25,7 +25,13 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED, Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION as REPLICATION_SECTION
 from pvefleet.facts.section import Section
+from pvefleet.facts.volumes import VOLUMES
+from pvefleet.facts.zfs import ZFS
 from pvefleet.findings.snapshots import (
     COPIES_GO_BACK,
     FOREIGN_SNAPSHOTS_IN_WAY,
@@ -98,7 +104,7 @@ class RollbackGuest(Procedure[Premise]):
     name: ClassVar[str] = "snapshot.rollback"
     depends_on: ClassVar[tuple[str, ...]] = ("guest_processes",)
     reads: ClassVar[frozenset[Section]] = frozenset(
-        {Section.GUEST_CONFIGS, Section.GUESTS, Section.HA, Section.REPLICATION, Section.ZFS, Section.VOLUMES, *READS}
+        {GUEST_CONFIGS, GUESTS, HA, REPLICATION_SECTION, ZFS, VOLUMES, *READS}
     )
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} guest.list"

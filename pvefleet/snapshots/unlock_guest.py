@@ -12,7 +12,9 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.section import Section
 from pvefleet.findings.snapshots import (
     GUEST_IN_WORK,
@@ -67,7 +69,7 @@ class UnlockGuest(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "snapshot.unlock"
-    reads: ClassVar[frozenset[Section]] = frozenset({Section.QUORUM, Section.GUEST_CONFIGS, *READS})
+    reads: ClassVar[frozenset[Section]] = frozenset({QUORUM, GUEST_CONFIGS, *READS})
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} guest.list"
 

@@ -12,8 +12,14 @@ from pvefleet.cluster.status import GuestState
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Procedure
+from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.corosync import COROSYNC
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION_CONFIG
+from pvefleet.facts.room import ROOM
 from pvefleet.guests.guest_inventory import Guest, guest_inventory
 from pvefleet.guests.guest_list import choose
 from pvefleet.guests.selector import parse
@@ -26,8 +32,8 @@ from pvefleet.wizards.replica_nodes import partly_replicated, ranked
 from pvefleet.wizards.supposed_ha import view_of, with_guests, with_members, with_rule
 
 READS = (
-    *(Section.QUORUM, Section.COROSYNC, Section.HA, Section.GUESTS, Section.GUEST_CONFIGS),
-    *(Section.REPLICATION_CONFIG, Section.ROOM),
+    *(QUORUM, COROSYNC, HA, GUESTS, GUEST_CONFIGS),
+    *(REPLICATION_CONFIG, ROOM),
 )
 POLICIES = ("conditional", "freeze", "failover", "migrate")
 """The HA shutdown policies, which decide what happens to a node's guests on a shutdown or reboot."""

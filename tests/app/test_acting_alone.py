@@ -19,7 +19,8 @@ from pvefleet.engine import planning, runs
 from pvefleet.evidence.checks import judge
 from pvefleet.evidence.evidence_probe import Probed, Sighting
 from pvefleet.evidence.evidence_record import evidence, suspect
-from pvefleet.facts.section import Section
+from pvefleet.facts.departure import EVIDENCE
+from pvefleet.facts.ha import HA
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.snapshots.command import create, delete
 from pvefleet.snapshots.create_snapshots import CreateSnapshots
@@ -131,7 +132,7 @@ def test_a_node_without_a_cluster_is_by_itself(tmp_path: Path) -> None:
 def proven(stage: SnapshotStage, folder: Path, *, stated: bool = True, via: str = LOCALLY) -> Proof:
     """What pve01 proves of pve02, of which it hears nothing."""
     fleet = alone(stage, folder)
-    facts = fleet.facts(Section.HA, Section.EVIDENCE)
+    facts = fleet.facts(HA, EVIDENCE)
     lost = next(entry for entry in fleet.entries if entry.name == "pve02")
     where = suspect(lost, facts)
     silent = (Sign.SILENT, "no answer")

@@ -11,7 +11,7 @@ from pvefleet.app import polling
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.evidence.liveness_monitor import LivenessMonitor
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.departure import EVIDENCE
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from tests.support.failover_stage import proof
@@ -62,7 +62,7 @@ class Silence:
         )
         entries = tuple(NodeEntry(name, name, "lab", Endpoint("192.0.2.9", 22)) for name in ("pve01", "pve02", "pve03"))
         fleet = Fleet(Environment({}, False), "lab", (), entries, (), Policy())
-        return polling.observe(fleet, frozenset({Section.EVIDENCE}), cast(LivenessMonitor, self), {})
+        return polling.observe(fleet, frozenset({EVIDENCE}), cast(LivenessMonitor, self), {})
 
 
 @pytest.mark.parametrize(("seconds", "reads", "ended"), [(0.0, 1, 1.0), (0.2, 1, 1.0), (0.6, 2, 2.0), (2.5, 2, 3.5)])

@@ -17,7 +17,7 @@ from pvefleet.app.task import run
 from pvefleet.core.errors import ExitCode
 from pvefleet.execution.report import ExecReport
 from pvefleet.facts import recording
-from pvefleet.facts.section import Section
+from pvefleet.facts.section import all_sections
 from pvefleet.fleet.environment import current
 from pvefleet.views.output import Output
 from tests.support.replication_world import ReplicationWorld
@@ -32,7 +32,7 @@ def replay(tmp_path_factory: pytest.TempPathFactory) -> str:
     world.vm(100, "pve01", "memory: 64\n", status="running")
     world.vm(102, "pve02", "memory: 64\n[first]\nsnaptime: 1794990000\n", status="running")
     folder = tmp_path_factory.mktemp("replay") / "rec"
-    recording.save(world.look(*Section), folder)
+    recording.save(world.look(*all_sections().values()), folder)
     return str(folder)
 
 

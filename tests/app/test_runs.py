@@ -26,7 +26,8 @@ from pvefleet.engine import copies
 from pvefleet.engine.codec import BadJournal, encode
 from pvefleet.engine.drive import Phase
 from pvefleet.engine.journal import FORMAT, TAKEN, Entry, Header
-from pvefleet.facts.section import Section
+from pvefleet.facts.corosync import COROSYNC
+from pvefleet.facts.ha import HA
 from pvefleet.failover.checks import Wish
 from pvefleet.failover.procedure import Failover
 from pvefleet.fleet.environment import Environment
@@ -140,7 +141,7 @@ HEADER = Header(
     "cluster.restart-corosync",
     "lab",
     json.dumps(encode(RESTART)),
-    json.dumps(encode(RESTART.premise(World(2).facts(Section.COROSYNC, Section.HA)))),
+    json.dumps(encode(RESTART.premise(World(2).facts(COROSYNC, HA)))),
     NAMES,
     "me@here",
     "2026-11-21T03:21:04Z",
@@ -230,7 +231,7 @@ def test_of_a_lease_whose_node_is_still_in_the_other_cluster_nothing_is_given_up
 
 
 def test_with_a_replaced_key_the_lease_is_given_up_and_what_stays_set_is_named(cluster: Fleet, tmp_path: Path) -> None:
-    premise = replace(RESTART.premise(World(2).facts(Section.COROSYNC, Section.HA)), disarms="pve01")
+    premise = replace(RESTART.premise(World(2).facts(COROSYNC, HA)), disarms="pve01")
     whose = ClusterFingerprint("b" * 64)
     header = replace(HEADER, fingerprint=whose, premise=json.dumps(encode(premise)))
     disarms = next(step for lane in RESTART.lanes(premise) for step in lane.steps if step.restored_by)

@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.facts import recording
-from pvefleet.facts.section import Section
+from pvefleet.facts.section import all_sections
 from tests.support.replication_world import ReplicationWorld
 
 pytestmark = pytest.mark.clocked
@@ -34,7 +34,7 @@ def recorded(folder: Path, *dead: str) -> Path:
     for name in dead:
         world.kill(name)
     fresh = folder.with_name("fresh")
-    recording.save(world.look(*Section), fresh)
+    recording.save(world.look(*all_sections().values()), fresh)
     shutil.rmtree(folder, ignore_errors=True)
     return fresh.rename(folder)
 

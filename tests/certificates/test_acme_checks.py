@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from pvefleet.certificates.acme_checks import acme_report
-from pvefleet.facts.acme import STAGING
-from pvefleet.facts.section import Section
+from pvefleet.facts.acme import ACME, STAGING
+from pvefleet.facts.certificates import CERTIFICATES
 from tests.support.world import World
 
 
@@ -15,6 +15,6 @@ def test_accounts_are_the_clusters_not_those_of_a_node_that_is_still_to_join() -
         world[name].overrides["acme"] = (0, f"account shared {STAGING}\n", "")
     world.listed = ["pve03", "pve01", "pve02"]
 
-    report = acme_report(world.facts(Section.ACME, Section.CERTIFICATES))
+    report = acme_report(world.facts(ACME, CERTIFICATES))
 
     assert [one.name for one in report.accounts] == ["shared"]

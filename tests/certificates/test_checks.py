@@ -7,14 +7,14 @@ import io
 from pvefleet.certificates.checks import certificates_report
 from pvefleet.certificates.report import CertificatesReport
 from pvefleet.core.errors import ExitCode
-from pvefleet.facts.section import Section
+from pvefleet.facts.certificates import CERTIFICATES
 from tests.support.certificates import AUTHORITY, CUSTOM, NODE, shown
 from tests.support.presented import present
 from tests.support.world import World
 
 
 def report(world: World) -> CertificatesReport:
-    return certificates_report(world.facts(Section.CERTIFICATES))
+    return certificates_report(world.facts(CERTIFICATES))
 
 
 def custom_on_pve02(*, served: bool) -> World:

@@ -7,7 +7,7 @@ import io
 import pytest
 
 from pvefleet.certificates.checks import certificates_report
-from pvefleet.facts.section import Section
+from pvefleet.facts.certificates import CERTIFICATES
 from tests.support.certificates import CUSTOM, NODE, shown
 from tests.support.presented import present
 from tests.support.world import World
@@ -20,7 +20,7 @@ def table(width: int) -> list[str]:
     custom = shown(CUSTOM, mark="CD", name="cluster.example.com", issuer="C=US,O=Let's Encrypt,CN=R11")
     world["pve02"].overrides["certificates"] = (0, own + custom, "")
     out = io.StringIO()
-    present(certificates_report(world.facts(Section.CERTIFICATES)), as_json=False, out=out, width=width)
+    present(certificates_report(world.facts(CERTIFICATES)), as_json=False, out=out, width=width)
     lines = out.getvalue().splitlines()
     start = next(at for at, line in enumerate(lines) if line.startswith("NODE"))
     return lines[start : start + 4]

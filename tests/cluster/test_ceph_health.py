@@ -8,8 +8,8 @@ import pytest
 
 from lab.pve.ceph import Ceph
 from pvefleet.cluster import ceph_health
+from pvefleet.facts.ceph import CEPH, CEPH_STOP
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
 from tests.support.drain_stage import DrainWorld, inhabited, with_ceph
 
 
@@ -19,7 +19,7 @@ def ceph(world: DrainWorld) -> Ceph:
 
 
 def seen(world: DrainWorld) -> ClusterFacts:
-    return world.facts(Section.CEPH, Section.CEPH_STOP)
+    return world.facts(CEPH, CEPH_STOP)
 
 
 def states(**counts: int) -> Callable[[DrainWorld], object]:

@@ -7,7 +7,9 @@ from collections.abc import Callable
 import pytest
 
 from pvefleet.cluster import cluster_health
-from pvefleet.facts.section import Section
+from pvefleet.facts.base import BASE
+from pvefleet.facts.corosync import COROSYNC_START
+from pvefleet.facts.ha import HA
 from tests.support.ha_world import HaState, HaWorld
 from tests.support.world import World
 
@@ -37,7 +39,7 @@ def test_a_node_comes_back_only_with_the_key_that_every_node_has(
     for name, answer in said.items():
         world[name].overrides["authkey"] = answer
 
-    verdict = cluster_health.key_shared(world.facts(Section.COROSYNC_START), node="pve02")
+    verdict = cluster_health.key_shared(world.facts(COROSYNC_START), node="pve02")
 
     assert verdict.met is (why == "")
     assert verdict.why.startswith(why)
@@ -47,8 +49,8 @@ def test_a_dead_nodes_key_is_nobodys_obstacle() -> None:
     world = World(3)
     world.kill("pve03")
 
-    assert cluster_health.key_shared(world.facts(Section.COROSYNC_START), node="pve02").met
-    assert not cluster_health.key_shared(world.facts(Section.COROSYNC_START), node="pve03").met
+    assert cluster_health.key_shared(world.facts(COROSYNC_START), node="pve02").met
+    assert not cluster_health.key_shared(world.facts(COROSYNC_START), node="pve03").met
 
 
 def test_a_cable_between_two_others_is_no_fault_of_a_nodes_own_links() -> None:
@@ -83,14 +85,14 @@ def test_ha_is_settled_once_everybody_reports(how: Callable[[HaState], object], 
     world.add("vm:100", "pve01")
     how(world.ha)
 
-    verdict = cluster_health.ha_settled(world.facts(Section.HA))
+    verdict = cluster_health.ha_settled(world.facts(HA))
 
     assert verdict.met is (why == "")
     assert verdict.why.startswith(why)
 
 
 def test_where_nothing_is_under_ha_it_is_settled() -> None:
-    assert cluster_health.ha_settled(HaWorld().facts(Section.HA)).met
+    assert cluster_health.ha_settled(HaWorld().facts(HA)).met
 
 
 @pytest.mark.parametrize(
@@ -108,6 +110,6 @@ def test_where_etc_pve_takes_no_writes_it_says_why_and_whether_that_may_pass(
     world = World(3)
     world["pve02"].pmxcfs = state
 
-    verdict = cluster_health.pmxcfs_writable(world.facts(Section.BASE), node="pve02")
+    verdict = cluster_health.pmxcfs_writable(world.facts(BASE), node="pve02")
 
     assert (verdict.met, verdict.why, verdict.transient) == (not why, why, passes)

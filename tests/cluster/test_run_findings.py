@@ -13,8 +13,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning, runs
 from pvefleet.engine.journal import Entry
-from pvefleet.facts.held_run import SOURCES
-from pvefleet.facts.section import Section
+from pvefleet.facts.held_run import RUNS, SOURCES
 from pvefleet.status.checks import status_report
 from tests.support.fixes import objection
 from tests.support.stage import Killed, Stage, restarts
@@ -40,7 +39,7 @@ def found(stage: Stage) -> list[Finding]:
     for name, node in stage.world.nodes.items():
         said = stage.run_script(name, ("/bin/sh",), SOURCES[0].shell)
         node.overrides["held-run"] = (said.exit, said.text, "")
-    return [one for one in status_report(stage.world.facts(Section.RUNS)).findings if one.code.startswith("RUN")]
+    return [one for one in status_report(stage.world.facts(RUNS)).findings if one.code.startswith("RUN")]
 
 
 def files(stage: Stage, name: str, node: str = "*") -> list[Path]:

@@ -12,7 +12,7 @@ from pvefleet.cluster.verdict import Verdict
 from pvefleet.core.errors import UsageError
 from pvefleet.engine import copies, planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.facts.section import Section
+from pvefleet.facts.ha import HA
 from pvefleet.ha import ha_orders
 from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
 from tests.support import branches
@@ -81,7 +81,7 @@ def test_an_order_that_the_manager_is_just_taking_up_has_not_failed(tmp_path: Pa
     assert isinstance(world, HaWorld)
 
     def verdict() -> Verdict:
-        return ha_orders.is_on(world.facts(Section.HA), sid="vm:100", node="pve03")
+        return ha_orders.is_on(world.facts(HA), sid="vm:100", node="pve03")
 
     assert verdict().final
     world.ha.commands, world.ha.commands_age = waiting, age

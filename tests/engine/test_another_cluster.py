@@ -17,6 +17,7 @@ from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import copies, planning, runs
 from pvefleet.engine.copies import Known
 from pvefleet.engine.journal import last_epoch, read_header
+from pvefleet.facts.base import BASE, QUORUM
 from pvefleet.facts.cluster import question
 from pvefleet.facts.section import Section
 from tests.support.stage import Killed, Process, Stage, restarts
@@ -165,4 +166,4 @@ def test_without_a_fingerprint_name_and_nodes_decide(first: Stage, cluster: str,
 def test_whatever_is_planned_knows_which_cluster_it_is_for(name: str) -> None:
     reads = procedure_class(name).reads
 
-    assert {Section.BASE, Section.QUORUM} & question(*(one for one in reads if isinstance(one, Section))).sections
+    assert {BASE, QUORUM} & question(*(one for one in reads if isinstance(one, Section))).sections

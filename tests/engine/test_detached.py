@@ -14,8 +14,7 @@ from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED, Command
 from pvefleet.facts import detached as facts
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import FOLDER, DetachedTask
-from pvefleet.facts.section import Section
+from pvefleet.facts.detached import FOLDER, TASKS, DetachedTask
 from pvefleet.facts.sources import Answer, Answers
 from tests.support.world import World
 
@@ -172,7 +171,7 @@ def told(text: str) -> ClusterFacts:
     """A cluster whose pve02 says this of its tasks."""
     world = World(2)
     world["pve02"].overrides["detached-tasks"] = (0, text, "")
-    return world.facts(Section.TASKS)
+    return world.facts(TASKS)
 
 
 def test_a_failure_is_final_and_a_running_task_is_waited_for() -> None:
@@ -190,4 +189,4 @@ def test_what_was_not_seen_is_not_idle() -> None:
     world = World(2)
     world.kill("pve02")
 
-    assert not idle(world.facts(Section.TASKS), node="pve02", task="join").met
+    assert not idle(world.facts(TASKS), node="pve02", task="join").met

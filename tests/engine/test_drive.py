@@ -23,7 +23,9 @@ from pvefleet.engine.drive import (
 )
 from pvefleet.engine.procedure import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.ha import HA
 from pvefleet.facts.section import Section
+from pvefleet.facts.zfs import ZFS
 
 FACTS = ClusterFacts("lab", "2026-11-21T03:21:04Z", ())
 
@@ -68,11 +70,11 @@ def test_a_step_looks_acts_waits_and_is_done() -> None:
     assert stopped is None
 
 
-@pytest.mark.parametrize(("recent", "ahead"), [(True, frozenset({Section.HA, Section.ZFS})), (False, frozenset())])
+@pytest.mark.parametrize(("recent", "ahead"), [(True, frozenset({HA, ZFS})), (False, frozenset())])
 def test_the_last_look_of_a_step_takes_in_what_the_next_one_begins_with_where_that_may_be_a_moment_old(
     recent: bool, ahead: frozenset[Section]
 ) -> None:
-    reads, gate_reads = frozenset({Section.HA}), frozenset({Section.ZFS})
+    reads, gate_reads = frozenset({HA}), frozenset({ZFS})
     following = replace(step("b"), reads=reads, gate_reads=gate_reads, allow_cached_facts=recent)
     effects = drive(Lane((step("a"), following)), History())
     asked = [effects.send(answer) for answer in (None, FACTS, None)]

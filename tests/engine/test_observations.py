@@ -6,11 +6,13 @@ from dataclasses import replace
 from pathlib import Path
 
 from pvefleet.engine.observations import FRESH, Looks
-from pvefleet.facts.section import Section
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
 from tests.support.stage import Stage, restarts
 from tests.support.world import World
 
-BOTH = frozenset({Section.HA, Section.TASKS})
+BOTH = frozenset({HA, TASKS})
 
 
 def test_a_look_serves_again_for_a_moment_for_what_it_has_read(tmp_path: Path) -> None:
@@ -19,8 +21,8 @@ def test_a_look_serves_again_for_a_moment_for_what_it_has_read(tmp_path: Path) -
 
     assert looks.last(frozenset()) is None
     facts = looks.new(BOTH)
-    assert looks.last(frozenset({Section.TASKS})) is facts
-    assert looks.last(BOTH | {Section.GUESTS}) is None
+    assert looks.last(frozenset({TASKS})) is facts
+    assert looks.last(BOTH | {GUESTS}) is None
 
     stage.pass_time(FRESH)
     assert looks.last(BOTH) is None

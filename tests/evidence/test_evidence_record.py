@@ -16,8 +16,8 @@ from pvefleet.evidence.evidence_probe import Probed, Sighting, Suspect
 from pvefleet.evidence.evidence_record import evidence, suspect
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.departure import EVIDENCE, Formation
+from pvefleet.facts.ha import HA
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import Section
 from tests.support.device import Device
 from tests.support.ha_world import HaWorld
 from tests.support.world import NOW
@@ -35,7 +35,7 @@ def world() -> HaWorld:
 
 def facts_of(made: HaWorld, *, unchanged: float = 300.0) -> ClusterFacts:
     """The cluster, whose members have been the same for so many seconds."""
-    facts = made.facts(Section.HA, Section.EVIDENCE)
+    facts = made.facts(HA, EVIDENCE)
     nodes = []
     for node in facts.nodes:
         members = frozenset(one.nodeid for one in node.quorum.value.members) if node.quorum.value else frozenset()

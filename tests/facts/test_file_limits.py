@@ -20,7 +20,7 @@ import parsers
 from pvefleet.core.errors import NotUnderstood, UsageError
 from pvefleet.execution.parse_command import parsed
 from pvefleet.facts import offline, recording
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.logs import log_recording
 from pvefleet.logs.journals import Query
 from tests.support.guest_world import GuestWorld
@@ -43,7 +43,7 @@ def refused(reason: str) -> Iterator[None]:
 
 @pytest.fixture
 def folder(tmp_path: Path) -> Path:
-    recording.save(GuestWorld(1).look(Section.GUEST_CONFIGS), tmp_path / "rec")
+    recording.save(GuestWorld(1).look(GUEST_CONFIGS), tmp_path / "rec")
     return tmp_path / "rec"
 
 

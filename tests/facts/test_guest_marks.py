@@ -10,9 +10,12 @@ from pathlib import Path
 import pytest
 
 from pvefleet.facts import cluster, guest_marks
-from pvefleet.facts.guest_marks import GuestMarks
+from pvefleet.facts.base import BASE, QUORUM
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guest_marks import GUEST_MARKS, GuestMarks
+from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import STATE
-from pvefleet.facts.section import Section
 from pvefleet.facts.sources import Answer, Answers
 from tests.support.guest_world import GuestWorld
 from tests.support.waiting import HANGS
@@ -89,22 +92,22 @@ def test_a_guest_is_replicated_as_long_as_the_process_lives_that_the_state_names
 
 
 def test_read_alone_it_does_without_what_every_command_reads() -> None:
-    assert cluster.question(Section.GUEST_MARKS, Section.TASKS).sections == {Section.GUEST_MARKS, Section.TASKS}
-    assert Section.BASE in cluster.question(Section.GUEST_MARKS, Section.HA).sections
-    assert Section.BASE in cluster.question(Section.TASKS).sections
+    assert cluster.question(GUEST_MARKS, TASKS).sections == {GUEST_MARKS, TASKS}
+    assert BASE in cluster.question(GUEST_MARKS, HA).sections
+    assert BASE in cluster.question(TASKS).sections
 
 
 def test_what_changes_guests_asks_corosync_for_quorum_alone() -> None:
-    asked = cluster.question(Section.QUORUM, Section.GUEST_CONFIGS)
+    asked = cluster.question(QUORUM, GUEST_CONFIGS)
 
-    assert asked.sections == {Section.QUORUM, Section.GUEST_CONFIGS}
+    assert asked.sections == {QUORUM, GUEST_CONFIGS}
     assert "corosync-quorumtool" in asked.script
     assert "corosync-c" not in asked.script
-    assert "corosync-cfgtool" in cluster.question(Section.GUEST_CONFIGS).script
+    assert "corosync-cfgtool" in cluster.question(GUEST_CONFIGS).script
 
     world = GuestWorld(2)
     world.vm(100, "pve01", "lock: backup\n")
-    (one, two) = world.facts(Section.GUEST_MARKS).nodes
+    (one, two) = world.facts(GUEST_MARKS).nodes
 
     assert one.pmxcfs.value is not None
     assert one.machine.value is None

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.facts import ha
-from pvefleet.facts.ha import HaFacts, HaFiles
+from pvefleet.facts.ha import HA, HA_HISTORY, HaFacts, HaFiles
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.section import Section
 from pvefleet.facts.sources import Answer, Answers
@@ -131,7 +131,7 @@ def test_an_answer_without_the_nodes_clock_is_not_understood(stdout: bytes) -> N
 
 
 def of(world: HaWorld, *sections: Section) -> HaFacts:
-    facts = world.facts(Section.HA, *sections).nodes[0].ha
+    facts = world.facts(HA, *sections).nodes[0].ha
     assert facts is not None
     return facts
 
@@ -181,25 +181,25 @@ def test_the_journal_is_asked_only_on_request_and_an_empty_one_is_no_failover() 
     world = HaWorld(1)
     assert of(world).failovers is None
 
-    nothing = of(world, Section.HA_HISTORY).failovers
+    nothing = of(world, HA_HISTORY).failovers
     assert nothing is not None
     assert nothing.value == ()
 
     world.journal["pve01"] = (
         "1795232764.500000 pve01 pve-ha-crm[912]: recover service 'vm:104' from fenced node 'pve02' to node 'pve03'\n"
     )
-    one = of(world, Section.HA_HISTORY).failovers
+    one = of(world, HA_HISTORY).failovers
     assert one is not None
     assert one.value is not None
     assert [(f.at, f.sid, f.source, f.target) for f in one.value] == [(1795232764.5, "vm:104", "pve02", "pve03")]
 
     world.journal["pve01"] += world.journal["pve01"].replace("1795232764", "1795232700").replace("104", "105")
-    two = of(world, Section.HA_HISTORY).failovers
+    two = of(world, HA_HISTORY).failovers
     assert two is not None
     assert [failover.sid for failover in two.value or ()] == ["vm:105", "vm:104"], "journalctl has the newest first"
 
     world["pve01"].overrides["ha-journal"] = (1, "", "Failed to open journal: Permission denied\n")
-    failed = of(world, Section.HA_HISTORY).failovers
+    failed = of(world, HA_HISTORY).failovers
     assert failed is not None
     assert failed.kind is ProblemKind.FAILED
 

@@ -10,7 +10,9 @@ from pathlib import Path
 import pytest
 
 from pvefleet.facts import recording
-from pvefleet.facts.section import Section
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION
 from tests.support.replication_world import ReplicationWorld
 from tests.support.waiting import HANGS
 from tests.support.world import World, WorldNode
@@ -79,7 +81,7 @@ def test_copies_of_corosync_conf_are_parsed_once() -> None:
 @pytest.mark.skipif(sys.platform != "linux", reason="ru_maxrss is in KiB on Linux alone")
 def test_a_status_of_32_nodes_takes_little_memory(tmp_path: Path) -> None:
     world = large(32, 1280)
-    recording.save(world.look(Section.GUESTS, Section.HA, Section.REPLICATION), tmp_path / "rec")
+    recording.save(world.look(GUESTS, HA, REPLICATION), tmp_path / "rec")
     fab = Path(sys.executable).with_name("fab")
 
     ran = subprocess.run(

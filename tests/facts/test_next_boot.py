@@ -8,8 +8,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cluster.next_boot import kernel_findings
-from pvefleet.facts.next_boot import SOURCES, NextBoot, next_boot
-from pvefleet.facts.section import Section
+from pvefleet.facts.next_boot import NEXT_BOOT, SOURCES, NextBoot, next_boot
 from tests.support.sources import run
 from tests.support.world import World
 
@@ -72,5 +71,5 @@ def test_only_a_newer_kernel_is_told() -> None:
     world["pve01"].overrides["next-boot"] = (0, f"running {OLD}\ninstalled {OLD}\ninstalled {NEW}\n", "")
     world["pve02"].overrides["next-boot"] = (0, f"running {NEW}\ninstalled {OLD}\ninstalled {NEW}\npinned {OLD}\n", "")
 
-    assert [one.subject for one in kernel_findings(world.facts(Section.NEXT_BOOT))] == ["pve01"]
+    assert [one.subject for one in kernel_findings(world.facts(NEXT_BOOT))] == ["pve01"]
     assert list(kernel_findings(world.facts())) == []

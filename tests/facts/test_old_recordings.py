@@ -13,7 +13,8 @@ import pytest
 from pvefleet.app.on_node import replayed
 from pvefleet.core.errors import ExitCode
 from pvefleet.facts import recording
-from pvefleet.facts.section import Section
+from pvefleet.facts.ceph import CEPH, CEPH_STOP
+from pvefleet.facts.section import all_sections
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.list_command import list_guests
@@ -43,9 +44,9 @@ def replay(folder: Path) -> Fleet:
 
 
 def test_check_replays_a_recording_without_ceph_and_reports_ceph_as_unknown(tmp_path: Path) -> None:
-    sections = [section for section in Section if section not in (Section.CEPH, Section.CEPH_STOP)]
+    sections = [section for section in all_sections().values() if section not in (CEPH, CEPH_STOP)]
     recording.save(Cluster(3).look(*sections), tmp_path / "old")
-    recording.save(Cluster(3).look(*Section), tmp_path / "new")
+    recording.save(Cluster(3).look(*all_sections().values()), tmp_path / "new")
 
     old, new = (checked(replay(tmp_path / name))[1] for name in ("old", "new"))
 
@@ -66,7 +67,7 @@ def test_a_report_replays_a_recording_that_has_only_the_base_section(command: st
 
 
 def test_check_replays_a_recording_that_lacks_any_one_source(tmp_path: Path) -> None:
-    recording.save(Cluster(1).look(*Section), tmp_path / "old")
+    recording.save(Cluster(1).look(*all_sections().values()), tmp_path / "old")
     frame_file = tmp_path / "old/look.json"
     frame = json.loads(frame_file.read_text())
     exits = frame["nodes"][0]["exits"]

@@ -11,7 +11,8 @@ from pvefleet.core.errors import OutcomeUnknown, TimedOut, UnreachableReason, Us
 from pvefleet.core.node import Outcome
 from pvefleet.facts import cluster as cluster_facts
 from pvefleet.facts import recording
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
 from pvefleet.guests.guest_list import guest_list
 from pvefleet.guests.selector import parse
 from pvefleet.status.checks import status_report
@@ -20,7 +21,7 @@ from tests.support.world import World
 
 
 def recorded(world: World, folder: Path) -> cluster_facts.RawFacts:
-    look = world.look(Section.GUESTS)
+    look = world.look(GUESTS)
     recording.save(look, folder)
     return look
 
@@ -33,14 +34,14 @@ def test_the_report_of_a_recording_is_the_report_of_the_look(tmp_path: Path) -> 
     world["pve04"].unreachable = UnreachableReason.HOST_KEY_CHANGED
 
     look = recorded(world, tmp_path / "rec")
-    again = recording.load(tmp_path / "rec", frozenset({Section.GUESTS}))
+    again = recording.load(tmp_path / "rec", frozenset({GUESTS}))
 
     assert status_report(cluster_facts.assemble(again)) == status_report(cluster_facts.assemble(look))
 
 
 def test_every_kind_of_error_comes_back_as_itself(tmp_path: Path) -> None:
     world = World(3)
-    look = world.look(Section.GUESTS)
+    look = world.look(GUESTS)
     errors = (TimedOut("pve01", "slow", seconds=3.0), OutcomeUnknown("pve02", "lost", hint="look"))
     outcomes = tuple(Outcome(e.node, None, e, 0.5) for e in errors) + look.outcomes[2:]
     from dataclasses import replace
@@ -59,14 +60,14 @@ def test_it_says_which_cluster_it_is_of_and_one_that_does_not_opens_as_well(tmp_
     world = World(3)
     world["pve02"].pmxcfs = "hung"
     recorded(world, tmp_path / "rec")
-    look = recording.load(tmp_path / "rec", frozenset({Section.GUESTS}))
+    look = recording.load(tmp_path / "rec", frozenset({GUESTS}))
     place = tmp_path / "rec" / "look.json"
     frame = json.loads(place.read_text())
 
     assert frame.pop("fingerprint") == f"{world.key}:{world['pve01'].authority}"
 
     place.write_text(json.dumps(frame))
-    assert recording.load(tmp_path / "rec", frozenset({Section.GUESTS})) == look
+    assert recording.load(tmp_path / "rec", frozenset({GUESTS})) == look
 
 
 def test_passwords_are_overwritten_in_place(tmp_path: Path) -> None:
@@ -85,10 +86,10 @@ def test_guests_are_recorded_without_their_passwords_and_listed_again(tmp_path: 
     world.vm(101, "pve02", "memory: 128\ncipassword: secret")
     world.vm(102, "pve03", "memory: 256\n")
     world["pve02"].overrides["guest-configs"] = (0, b"everything\n\x1f\x8bcipassword: secret", "")
-    look = world.look(Section.GUEST_CONFIGS, Section.GUESTS)
+    look = world.look(GUEST_CONFIGS, GUESTS)
 
     recording.save(look, tmp_path / "rec")
-    again = recording.load(tmp_path / "rec", frozenset({Section.GUEST_CONFIGS}))
+    again = recording.load(tmp_path / "rec", frozenset({GUEST_CONFIGS}))
 
     facts = cluster_facts.assemble(again)
     assert guest_list(facts, parse("@all")) == guest_list(cluster_facts.assemble(look), parse("@all"))

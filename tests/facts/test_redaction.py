@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from pvefleet.facts import cluster, recording
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.section import all_sections
 from pvefleet.ha.status_command import with_best_practices
 from pvefleet.snapshots.snapshot_config import snapshot_config
 from tests.support.scenarios.status_replay import REPORTS, Cluster, printed
@@ -78,7 +79,7 @@ def test_no_secret_is_in_a_recording_or_the_black_box(tmp_path: Path) -> None:
     world = cluster_with_secrets()
     world.ct(102, "pve02", "lxc.mount.entry: //nas/a mnt cifs password=PLANTED 0 0\n\n[s]\n#password%3A PLANTED\n")
     world["pve01"].overrides["ssh-keys"] = (0, 'accepts environment="A=PLANTED" ssh-rsa AAAAB3 root@pve02\n', "")
-    look = world.look(*Section)
+    look = world.look(*all_sections().values())
 
     recording.save(look, tmp_path / "rec")
     box = zipfile.ZipFile(io.BytesIO(recording.packed(look, rpo_seconds=None)))
@@ -90,7 +91,7 @@ def test_no_secret_is_in_a_recording_or_the_black_box(tmp_path: Path) -> None:
 
 
 def test_a_redacted_recording_gives_the_same_reports(tmp_path: Path) -> None:
-    look = cluster_with_secrets().look(*Section)
+    look = cluster_with_secrets().look(*all_sections().values())
     recording.save(look, tmp_path / "rec")
 
     live, replayed = cluster.assemble(look), cluster.assemble(recording.load(tmp_path / "rec", frozenset()))
@@ -100,7 +101,7 @@ def test_a_redacted_recording_gives_the_same_reports(tmp_path: Path) -> None:
 
 
 def test_snapshot_config_still_tells_which_redacted_values_differ(tmp_path: Path) -> None:
-    recording.save(cluster_with_secrets().look(Section.GUEST_CONFIGS), tmp_path / "rec")
+    recording.save(cluster_with_secrets().look(GUEST_CONFIGS), tmp_path / "rec")
 
     facts = cluster.assemble(recording.load(tmp_path / "rec", frozenset()))
 

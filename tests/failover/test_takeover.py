@@ -8,7 +8,8 @@ import pytest
 
 from pvefleet.engine.procedure import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guests import GUESTS
 from pvefleet.failover.checks import Wish, decide
 from pvefleet.failover.decision import Relocated
 from pvefleet.failover.takeover import all_through, tried
@@ -38,7 +39,7 @@ def look(world: FailoverWorld, **tasks: str) -> ClusterFacts:
     """Read the cluster, where these tasks have ended on pve03: their names, with how they did."""
     lines = [f"task {name.replace('_', '-')}-{KEY}\nunit inactive\n{how}\n" for name, how in tasks.items()]
     world["pve03"].overrides["detached-tasks"] = (0, "".join(lines), "")
-    return world.facts(Section.GUESTS, Section.TASKS)
+    return world.facts(GUESTS, TASKS)
 
 
 def test_who_was_not_started_any_more_still_has_to_be_and_that_is_no_use_to_wait_for(world: FailoverWorld) -> None:
@@ -59,7 +60,7 @@ def test_whose_start_has_failed_has_been_tried(world: FailoverWorld) -> None:
     assert tried(look(world, start_101="exit 255\nsaid no such bridge"), guests=guests, key=KEY).met
     assert tried(look(world), guests=guests, key=KEY).final, "its node knows of no start: nobody waits for one"
     world["pve03"].overrides["detached-tasks"] = (124, "", "")
-    assert not tried(world.facts(Section.GUESTS, Section.TASKS), guests=guests, key=KEY).final, "it was not asked"
+    assert not tried(world.facts(GUESTS, TASKS), guests=guests, key=KEY).final, "it was not asked"
 
 
 def test_all_are_waited_for_until_it_is_known_why_the_others_cannot(world: FailoverWorld) -> None:

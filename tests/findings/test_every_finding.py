@@ -17,9 +17,23 @@ from pvefleet.core.finding import Finding
 from pvefleet.drain.reboot_nodes import Reboot, UpdateAndReboot
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.drain.shutdown_node import Shutdown
+from pvefleet.facts.acme import ACME
+from pvefleet.facts.ceph import CEPH
+from pvefleet.facts.certificates import CERTIFICATES
 from pvefleet.facts.cluster import assemble
+from pvefleet.facts.database import DATABASE
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.health import HEALTH
+from pvefleet.facts.held_run import RUNS
+from pvefleet.facts.next_boot import NEXT_BOOT
 from pvefleet.facts.observation import NOT_KEPT
-from pvefleet.facts.section import Section
+from pvefleet.facts.preflight import PREFLIGHT
+from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.facts.room import ROOM
+from pvefleet.facts.volumes import VOLUMES
+from pvefleet.facts.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.guests.guest_list import guest_list
 from pvefleet.guests.selector import parse
@@ -72,36 +86,36 @@ def of_a_file(world: World) -> Sequence[Finding]:
 
 
 def of_runs(world: World) -> Sequence[Finding]:
-    return status_report(world.facts(Section.RUNS)).findings
+    return status_report(world.facts(RUNS)).findings
 
 
 def of_check(world: World) -> Sequence[Finding]:
-    return check_report(world.facts(Section.GUESTS, Section.HEALTH, Section.CERTIFICATES)).findings
+    return check_report(world.facts(GUESTS, HEALTH, CERTIFICATES)).findings
 
 
 def of_check_with_ha(world: World) -> Sequence[Finding]:
-    return check_report(world.facts(Section.HEALTH, Section.HA)).findings
+    return check_report(world.facts(HEALTH, HA)).findings
 
 
 def of_check_of_guests(world: CoverWorld) -> Sequence[Finding]:
-    sections = (Section.GUESTS, Section.GUEST_CONFIGS, Section.HA, Section.REPLICATION, Section.ROOM)
+    sections = (GUESTS, GUEST_CONFIGS, HA, REPLICATION, ROOM)
     return check_report(world.facts(*sections)).findings
 
 
 def of_check_of_links(world: GuestWorld) -> Sequence[Finding]:
-    return check_report(world.facts(Section.GUESTS, Section.GUEST_CONFIGS, Section.PREFLIGHT)).findings
+    return check_report(world.facts(GUESTS, GUEST_CONFIGS, PREFLIGHT)).findings
 
 
 def of_check_of_storage(world: World) -> Sequence[Finding]:
-    return check_report(world.facts(Section.ROOM, Section.CEPH)).findings
+    return check_report(world.facts(ROOM, CEPH)).findings
 
 
 def of_acme(world: World) -> Sequence[Finding]:
-    return acme_report(world.facts(Section.ACME, Section.CERTIFICATES)).findings
+    return acme_report(world.facts(ACME, CERTIFICATES)).findings
 
 
 def of_compare(world: World) -> Sequence[Finding]:
-    return compare_report(world.facts(Section.DATABASE)).findings
+    return compare_report(world.facts(DATABASE)).findings
 
 
 def of_ha(world: HaWorld) -> Sequence[Finding]:
@@ -132,7 +146,7 @@ def of_update(world: DrainWorld) -> Sequence[Finding]:
 
 
 def of_next_boot(world: World) -> Sequence[Finding]:
-    return status_report(world.facts(Section.NEXT_BOOT)).findings
+    return status_report(world.facts(NEXT_BOOT)).findings
 
 
 def of_site(world: DrainWorld) -> Sequence[Finding]:
@@ -146,12 +160,12 @@ def of_move(world: HaWorld) -> Sequence[Finding]:
 
 def of_what_if(world: CoverWorld) -> Sequence[Finding]:
     """What the loss of pve02 would do."""
-    sections = (Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG, Section.ROOM)
+    sections = (HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM)
     return what_if(world.facts(*sections), Supposition(lost=("pve02",))).findings
 
 
 def of_replication(world: ReplicationWorld) -> Sequence[Finding]:
-    sections = (Section.HA,) if isinstance(world, HaWorld) else ()
+    sections = (HA,) if isinstance(world, HaWorld) else ()
     return replication_report(world.replication(*sections), rpo_seconds=3 * DAY).findings
 
 
@@ -168,7 +182,7 @@ def of_snapshots(world: GuestWorld) -> Sequence[Finding]:
 
 
 def of_orphans(world: GuestWorld) -> Sequence[Finding]:
-    sections = (Section.REPLICATION, Section.ZFS, Section.SNAPSHOT_SIZES, Section.VOLUMES)
+    sections = (REPLICATION, ZFS, SNAPSHOT_SIZES, VOLUMES)
     return orphans(world.listing(*sections), parse("@all")).findings
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.finding import Finding
-from pvefleet.facts.section import Section
+from pvefleet.facts.section import all_sections
 from pvefleet.status.checks import status_report
 from tests.support.device import Device
 from tests.support.replication_world import HOUR
@@ -16,7 +16,7 @@ from tests.support.scenarios.findings_one_cause import Cluster, cluster
 
 
 def findings(world: Cluster) -> tuple[Finding, ...]:
-    return status_report(world.facts(*Section)).findings
+    return status_report(world.facts(*all_sections().values())).findings
 
 
 def dead(world: Cluster) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from pvefleet.facts.section import Section
+from pvefleet.facts.section import all_sections
 from pvefleet.status.check import check_report
 from tests.support.ha_world import HaWorld
 from tests.support.replication_world import ReplicationWorld
@@ -17,7 +17,7 @@ class Cluster(ReplicationWorld, HaWorld):
 
 
 def fix(world: Cluster, code: str) -> str:
-    (found,) = (one for one in check_report(world.facts(*Section)).findings if one.code == code)
+    (found,) = (one for one in check_report(world.facts(*all_sections().values())).findings if one.code == code)
     return found.fix
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.facts.section import Section
+from pvefleet.facts.zfs import ZFS
 from pvefleet.guests.copy_fit import WantedCopy, fit_findings, nothing_lost
 from tests.support.pools import GIB
 from tests.support.replication_stage import copied
@@ -26,7 +26,7 @@ def build(disks: str = f"scsi0: local-zfs:{DISK},size=4G\n") -> ReplicationWorld
 
 
 def codes(world: ReplicationWorld, *copies: WantedCopy) -> list[tuple[str, str]]:
-    found = fit_findings(world.replication(Section.ZFS), copies or (COPY,))
+    found = fit_findings(world.replication(ZFS), copies or (COPY,))
     return [(one.code, one.subject) for one in found]
 
 
@@ -99,7 +99,7 @@ def test_encrypted_disks_go_between_nodes_that_are_new_enough(
     for name, version in zip(("pve01", "pve02"), versions, strict=True):
         world[name].overrides["storage-version"] = (0, version, "")
 
-    found = list(fit_findings(world.replication(Section.ZFS), (COPY,)))
+    found = list(fit_findings(world.replication(ZFS), (COPY,)))
 
     prefix = f"ZFS volume rpool/data/{DISK} is encrypted, and "
     assert [(one.code, one.message) for one in found] == ([("JOB-E-0013", prefix + why)] if why else [])
@@ -138,14 +138,14 @@ def test_a_copy_that_is_there_needs_no_room() -> None:
 
 def test_whether_anything_is_lost_has_to_be_known() -> None:
     world = build()
-    assert nothing_lost(world.replication(Section.ZFS), copy=COPY).met
+    assert nothing_lost(world.replication(ZFS), copy=COPY).met
 
     a_former_source(world)
-    assert nothing_lost(world.replication(Section.ZFS), copy=COPY).why.startswith(
+    assert nothing_lost(world.replication(ZFS), copy=COPY).why.startswith(
         "the next run of replication job 100-0 would overwrite"
     )
-    assert not nothing_lost(world.replication(Section.ZFS), copy=COPY, accepted=["JOB-E-0005:101-0"]).met
-    assert nothing_lost(world.replication(Section.ZFS), copy=COPY, accepted=["JOB-E-0005:100-0"]).met
+    assert not nothing_lost(world.replication(ZFS), copy=COPY, accepted=["JOB-E-0005:101-0"]).met
+    assert nothing_lost(world.replication(ZFS), copy=COPY, accepted=["JOB-E-0005:100-0"]).met
 
     world.kill("pve02")
-    assert not nothing_lost(world.replication(Section.ZFS), copy=COPY).met
+    assert not nothing_lost(world.replication(ZFS), copy=COPY).met

@@ -9,7 +9,8 @@ import pytest
 from pvefleet.cluster.status import GuestState
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.facts import cluster, guest_configs
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
 from pvefleet.guests.guest_list import guest_list
 from pvefleet.guests.report import ListedGuest
 from pvefleet.guests.selector import SelectorError, parse
@@ -171,7 +172,7 @@ def test_reading_and_listing_grow_linearly_with_the_guests() -> None:
         world = GuestWorld(16)
         for number in range(guests):
             world.vm(100 + number, f"pve{number % 16 + 1:02d}", config)
-        look = world.look(Section.GUEST_CONFIGS, Section.GUESTS)
+        look = world.look(GUEST_CONFIGS, GUESTS)
         guest_configs._parsed.cache_clear()
 
         def read() -> None:

@@ -6,7 +6,9 @@ from collections.abc import Callable
 
 import pytest
 
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.zfs import ZFS
 from pvefleet.guests import last_copy, lost_disks
 from pvefleet.guests.snapshot_disks import view
 from pvefleet.replication.checks import replication_report
@@ -108,7 +110,7 @@ def test_a_copy_may_go_where_the_data_was_seen_elsewhere(
 ) -> None:
     spoil(world)
 
-    found = list(last_copy.findings(world.replication(Section.ZFS), [(100, "pve02")]))
+    found = list(last_copy.findings(world.replication(ZFS), [(100, "pve02")]))
 
     assert [why in one.message for one in found] == ([True] if why else []), found
     assert not any(one.acceptable for one in found)
@@ -116,7 +118,7 @@ def test_a_copy_may_go_where_the_data_was_seen_elsewhere(
 
 def test_two_copies_do_not_stand_in_for_one_another(world: ReplicationWorld) -> None:
     another_copy(HOUR)(world)
-    facts = world.replication(Section.ZFS)
+    facts = world.replication(ZFS)
 
     assert last_copy.nothing_last(facts, going=[(100, "pve02")]).met
     assert last_copy.nothing_last(facts, going=[(100, "pve03")]).met
@@ -126,7 +128,7 @@ def test_two_copies_do_not_stand_in_for_one_another(world: ReplicationWorld) -> 
 def test_a_run_takes_nothing_away_that_is_no_copy(world: ReplicationWorld) -> None:
     of_another_guest(world)
 
-    assert last_copy.nothing_last(world.replication(Section.ZFS), going=[(100, "pve02")], overwritten=True).met
+    assert last_copy.nothing_last(world.replication(ZFS), going=[(100, "pve02")], overwritten=True).met
 
 
 def test_the_report_names_the_copy_and_the_command(world: ReplicationWorld) -> None:
@@ -160,10 +162,10 @@ def test_a_pool_that_is_not_there_may_only_have_to_be_imported(world: Replicatio
 
 
 def test_the_status_looks_at_configurations_only_where_a_disk_may_be_missing(world: ReplicationWorld) -> None:
-    assert not lost_disks.unsure(view(world.facts(Section.REPLICATION)))
+    assert not lost_disks.unsure(view(world.facts(REPLICATION)))
     without("pve01")(world)
-    assert lost_disks.unsure(view(world.facts(Section.REPLICATION)))
-    found = status_report(world.facts(Section.REPLICATION, Section.GUEST_CONFIGS)).findings
+    assert lost_disks.unsure(view(world.facts(REPLICATION)))
+    found = status_report(world.facts(REPLICATION, GUEST_CONFIGS)).findings
     assert "REP-E-0026" in {one.code for one in found}
 
 

@@ -16,7 +16,11 @@ from pvefleet.cluster.run import PlanReport
 from pvefleet.drain.drain_node import Drain
 from pvefleet.engine import planning
 from pvefleet.facts.cluster import assemble
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION_CONFIG
+from pvefleet.facts.room import ROOM
 from pvefleet.failover.checks import Start, Wish, decide
 from pvefleet.ha import rules_command
 from pvefleet.ha.forecast import Fate
@@ -142,7 +146,7 @@ def answer_of_report(report: ClusterReport) -> str:
 
 
 def answer_of_what_if(case: Case, supposed: Supposition) -> str:
-    sections = (Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG, Section.ROOM)
+    sections = (HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM)
     report = what_if(world_of(case, under_ha=True).facts(*sections), supposed)
     (guest,) = report.guests
     if guest.fate is Fate.STUCK:

@@ -11,7 +11,9 @@ from pvefleet.cluster.outside import with_the_clusters_disks
 from pvefleet.cluster.standing_checks import Standing
 from pvefleet.cluster.status import GuestState
 from pvefleet.core.finding import Severity
-from pvefleet.facts.section import Section
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.volumes import VOLUMES
+from pvefleet.facts.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.guests import selection
 from pvefleet.guests.checks import guest_rows
 from pvefleet.guests.selector import SelectorError, parse
@@ -238,7 +240,7 @@ def test_the_disks_of_a_machine_outside_are_no_orphans_of_the_cluster() -> None:
     not_yet_joined(world)
     has_own(world, "pve04", 150)
     world.pools.snapshot("vm-150-disk-0", "before", 60.0, "pve04")
-    sections = (Section.REPLICATION, Section.ZFS, Section.SNAPSHOT_SIZES, Section.VOLUMES)
+    sections = (REPLICATION, ZFS, SNAPSHOT_SIZES, VOLUMES)
     facts = world.listing(*sections)
 
     assert [one.vmid for one in orphans(facts, parse("@all")).orphans] == [150], "the test must be able to fail"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.facts.section import Section
+from pvefleet.facts.zfs import ZFS
 from pvefleet.guests.replica_tail import Tail, tails
 from tests.support.replication_world import ReplicationWorld
 from tests.support.world import NOW
@@ -27,7 +27,7 @@ def world() -> ReplicationWorld:
 
 
 def found(world: ReplicationWorld, *, source: str = "pve01", target: str = "pve02") -> tuple[Tail, ...] | None:
-    return tails(world.replication(Section.ZFS), "100-0", source=source, target=target)
+    return tails(world.replication(ZFS), "100-0", source=source, target=target)
 
 
 def test_a_plain_copy_loses_nothing(world: ReplicationWorld) -> None:

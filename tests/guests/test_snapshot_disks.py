@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.facts.section import Section
+from pvefleet.facts.zfs import ZFS
 from pvefleet.guests.replication_view import JobPlace
 from pvefleet.guests.snapshot_disks import job_has_copied, job_has_snapshot
 from tests.support.replication_world import ReplicationWorld
@@ -16,7 +16,7 @@ def test_only_the_snapshot_of_the_last_good_run_says_so(age: int, copied: bool) 
     made = ReplicationWorld()
     made.job("100-0", "pve02", synced=300)
     made.pools.snapshot("vm-100-disk-0", f"__replicate_100-0_{int(NOW - age)}__", age, "pve01")
-    facts, place = made.replication(Section.ZFS), JobPlace("100-0", "pve01", "pve02")
+    facts, place = made.replication(ZFS), JobPlace("100-0", "pve01", "pve02")
 
     assert job_has_snapshot(facts, place=place).met
     assert job_has_copied(facts, place=place).met is copied

@@ -13,7 +13,8 @@ from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.evidence import Level, Proof
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning, runs
-from pvefleet.facts.section import Section
+from pvefleet.facts.departure import EVIDENCE
+from pvefleet.facts.ha import HA
 from pvefleet.ha import disarmed_ha
 from pvefleet.ha.disarm import ArmHa, DisarmHa
 from tests.support import takeover
@@ -66,7 +67,7 @@ def test_it_opens_only_where_nobody_can_be_running_elsewhere(
     world.add("vm:100", "pve02")
     broken(world)
 
-    verdict = disarmed_ha.may_arm(replace(world.facts(Section.HA), proofs=proofs))
+    verdict = disarmed_ha.may_arm(replace(world.facts(HA), proofs=proofs))
 
     assert (verdict.met, verdict.why) == (not why, why)
 
@@ -75,7 +76,7 @@ def test_every_way_to_it_is_the_same_step() -> None:
     alone, ending = disarmed_ha.arm_step("pve01"), disarmed_ha.around((), through="pve01")[-1]
     for step in (alone, ending):
         assert [name_of(check) for check in step.gate] == ["may_arm", "pmxcfs_writable"]
-        assert Section.EVIDENCE in step.gate_reads
+        assert EVIDENCE in step.gate_reads
 
 
 def armed(stage: Stage, procedure: ArmHa) -> planning.Planned:
@@ -123,5 +124,5 @@ def test_no_way_arms_it_while_a_node_is_cut_off(tmp_path: Path, how: Callable[..
 
 
 def test_disarming_says_nothing_of_arming() -> None:
-    assert Section.EVIDENCE in ArmHa.reads
-    assert Section.EVIDENCE not in DisarmHa.reads
+    assert EVIDENCE in ArmHa.reads
+    assert EVIDENCE not in DisarmHa.reads

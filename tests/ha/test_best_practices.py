@@ -12,7 +12,12 @@ from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 from pvefleet.facts import recording
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA, HA_HISTORY
+from pvefleet.facts.health import HEALTH
+from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.facts.room import ROOM
 from pvefleet.fleet.environment import Environment
 from pvefleet.ha.best_practices import best_practices
 from pvefleet.ha.status_command import ha_status, with_best_practices
@@ -23,7 +28,7 @@ from tests.support.ha_world import HaWorld
 from tests.support.operations import count_operations
 from tests.support.replication_world import ReplicationWorld
 
-SECTIONS = (Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION, Section.ROOM)
+SECTIONS = (HA, GUESTS, GUEST_CONFIGS, REPLICATION, ROOM)
 STORAGES = "Name Type Status Total Used Available %\n{}"
 SHARED = "memory: 2048\nscsi0: nas:vm-{}-disk-0,size=4G\n"
 ZFS = "scsi0: local-zfs:vm-{}-disk-0,size=4G\n"
@@ -153,7 +158,7 @@ def test_a_daemon_of_ha_that_is_down_is_told_once() -> None:
         "ha-units": (3, "inactive\nactive\nactive\n", ""),
         "units": (0, "active\n" * 6 + "inactive\n", ""),
     }
-    facts = world.facts(*SECTIONS, Section.HEALTH)
+    facts = world.facts(*SECTIONS, HEALTH)
 
     assert [one.code for one in check_report(facts).findings] == ["HAV-W-0027"]
     assert [one.code for one in check_report(facts, only=["SVC"]).findings] == ["SVC-W-0001"]
@@ -175,8 +180,8 @@ def test_ha_status_says_it_too() -> None:
 def test_ha_status_asks_for_it_and_an_older_recording_does_without(tmp_path: Path) -> None:
     world = cluster()
     world.guest(200, THICK)
-    for name, sections in (("new", (*SECTIONS, Section.REPLICATION_CONFIG)), ("old", (Section.HA,))):
-        recording.save(world.look(*sections, Section.HA_HISTORY), tmp_path / name)
+    for name, sections in (("new", (*SECTIONS, REPLICATION_CONFIG)), ("old", (HA,))):
+        recording.save(world.look(*sections, HA_HISTORY), tmp_path / name)
     new, old = (ha_status(replayed(Environment({}, interactive=False), tmp_path / name)) for name in ("new", "old"))
 
     assert [one.code for one in new.findings] == ["HAV-W-0034"]

@@ -13,7 +13,7 @@ import pytest
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Step
-from pvefleet.facts.section import Section
+from pvefleet.facts.ha import HA
 from pvefleet.ha import stopped_ha
 from pvefleet.ha.disarm import ArmHa, DisarmHa
 from tests.support import branches, takeover
@@ -295,7 +295,7 @@ def test_an_agent_that_has_died_was_not_stopped(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     for name in stage.world.nodes:
         world(stage).states[name, AGENT] = world(stage).states[name, MANAGER] = "failed"
-    assert not stopped_ha.stopped(stage.world.facts(Section.HA)).met
+    assert not stopped_ha.stopped(stage.world.facts(HA)).met
     assert planned(stage.process("one"), ArmHa()).report.idle == "HA is already armed"
 
     world(stage).states["pve02", AGENT], world(stage).ha.agents["pve02"]["mode"] = "inactive", "restart"
@@ -305,7 +305,7 @@ def test_an_agent_that_has_died_was_not_stopped(tmp_path: Path) -> None:
 def test_what_was_not_seen_is_not_stopped() -> None:
     there = StoppableHa()
     there["pve02"].overrides["ha-units"] = (124, "", "")
-    facts = there.facts(Section.HA)
+    facts = there.facts(HA)
     why = "the state of the HA services on pve02 is unknown"
     assert (stopped_ha.stopped(facts).why, stopped_ha.may_stop(facts).why) == (why, why)
 

@@ -7,7 +7,7 @@ import pytest
 from pvefleet.cluster.ha_status import HaState, Maintenance, ManagerState
 from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import ExitCode
-from pvefleet.facts.section import Section
+from pvefleet.facts.ha import HA
 from pvefleet.ha.checks import ha_findings, ha_groups_report, ha_report, ha_rules_report, ha_summary
 from tests.support.ha_reading import codes, finding, node, states, usual
 from tests.support.ha_world import HaWorld
@@ -358,7 +358,7 @@ def test_ha_in_one_line_and_its_findings_for_the_reports_about_the_whole_cluster
     world.add("vm:200", "pve03", state="error")
     world.node_affinity("rule", "vm:100", "pve03", strict=True)
     world.kill("pve02")
-    facts = world.facts(Section.HA)
+    facts = world.facts(HA)
     members = membership(facts)
 
     line = ha_summary(facts, members)
@@ -372,7 +372,7 @@ def test_the_smaller_reports_speak_of_their_own_findings_only() -> None:
     world.add("vm:200", "pve01", state="error", group="g")
     world.group("g", "pve01")
     world.node_affinity("rule", "vm:100", "pve03", strict=True)
-    facts = world.facts(Section.HA)
+    facts = world.facts(HA)
 
     rules, groups = ha_rules_report(facts), ha_groups_report(facts)
 
@@ -389,4 +389,4 @@ def test_whether_groups_have_become_rules(version: str, migrated: bool) -> None:
     for one in world.nodes.values():
         one.version = version
 
-    assert ha_groups_report(world.facts(Section.HA)).migrated is migrated
+    assert ha_groups_report(world.facts(HA)).migrated is migrated

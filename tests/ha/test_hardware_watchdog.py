@@ -6,7 +6,7 @@ import pytest
 
 from pvefleet.cluster.ha_view import ha_view
 from pvefleet.cluster.membership import membership
-from pvefleet.facts.section import Section
+from pvefleet.facts.ha import HA
 from pvefleet.ha.hardware_watchdog import watchdog_findings
 from tests.support.fixes import objection
 from tests.support.ha_world import HaWorld
@@ -16,7 +16,7 @@ def told(node: str, watchdog: str) -> list[str]:
     world = HaWorld(3)
     world.add("vm:100", "pve01")
     world[node].overrides["ha-watchdog"] = (0, f"armed\n{watchdog}\n", "")
-    facts = world.facts(Section.HA)
+    facts = world.facts(HA)
     findings = list(watchdog_findings(ha_view(facts, membership(facts))))
     assert all(objection(one) == "" for one in findings)
     return [one.message for one in findings]

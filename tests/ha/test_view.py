@@ -9,7 +9,7 @@ import pytest
 
 from pvefleet.cluster.membership import membership
 from pvefleet.facts.cluster import assemble
-from pvefleet.facts.section import Section
+from pvefleet.facts.ha import HA, HA_HISTORY
 from pvefleet.ha.checks import ha_groups_report, ha_report, ha_rules_report, ha_summary
 from pvefleet.ha.view import ha_text
 from tests.support.ha_world import HaWorld
@@ -181,7 +181,7 @@ def test_values_that_could_not_be_read_are_shown_as_unknown(monkeypatch: pytest.
 
 
 def line(world: HaWorld) -> str:
-    facts = world.facts(Section.HA)
+    facts = world.facts(HA)
     return ha_text(ha_summary(facts, membership(facts))).plain
 
 
@@ -231,7 +231,7 @@ def crowded(guests: int) -> HaWorld:
 
 def test_the_ha_report_grows_linearly_with_the_guests(monkeypatch: pytest.MonkeyPatch) -> None:
     def operations(guests: int) -> int:
-        look = crowded(guests).look(Section.HA, Section.HA_HISTORY)
+        look = crowded(guests).look(HA, HA_HISTORY)
 
         def show() -> None:
             report = ha_report(assemble(look))
@@ -248,7 +248,7 @@ def test_a_rule_that_conflicts_with_every_other_rule_stays_readable_and_grows_li
     def operations(guests: int) -> int:
         world = crowded(guests)
         world.resource_affinity("crowd", "positive", ",".join(f"vm:{1000 + at}" for at in range(guests)))
-        look = world.look(Section.HA, Section.HA_HISTORY)
+        look = world.look(HA, HA_HISTORY)
         report = ha_report(assemble(look))
         assert {row.verdict.value for row in report.rules} == {"ignored"}
         assert max(len(reason) for row in report.rules for reason in row.reasons) < 200

@@ -18,8 +18,14 @@ from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.inventory import Inventory
 from pvefleet.engine import planning
 from pvefleet.engine.procedure import Procedure
+from pvefleet.facts.certificates import CERTIFICATES
 from pvefleet.facts.cluster import RawFacts
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.health import HEALTH
+from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.fleet.inventory import load
 from pvefleet.guests.guest_list import guest_list
@@ -139,10 +145,10 @@ def third(world: NamedWorld) -> str:
 
 JUDGEMENTS: dict[str, Callable[[NamedWorld], object]] = {
     "status": reported(status_report),
-    "check": reported(check_report, Section.GUESTS, Section.HEALTH, Section.CERTIFICATES, Section.REPLICATION),
-    "guests": reported(lambda facts: guest_list(facts, parse("@all")), Section.GUESTS, Section.GUEST_CONFIGS),
-    "ha": reported(ha_report, Section.HA),
-    "replication": reported(replication_report, Section.REPLICATION, Section.GUEST_CONFIGS, Section.GUESTS, Section.HA),
+    "check": reported(check_report, GUESTS, HEALTH, CERTIFICATES, REPLICATION),
+    "guests": reported(lambda facts: guest_list(facts, parse("@all")), GUESTS, GUEST_CONFIGS),
+    "ha": reported(ha_report, HA),
+    "replication": reported(replication_report, REPLICATION, GUEST_CONFIGS, GUESTS, HA),
     "snapshot": planned(lambda _: CreateSnapshots("@all", "before")),
     "reset": planned(lambda world: ResetNode(third(world))),
     "remove": planned(lambda world: RemoveNode((third(world),))),

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from pvefleet.cluster.preflight import Candidate, LinkEnd, Participant
-from pvefleet.facts.section import Section
+from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.joining.participants import participants
 from tests.support.world import World
 
 
 def members_of(world: World, *candidates: Candidate) -> tuple[Participant, ...]:
-    return participants(world.facts(Section.PREFLIGHT), candidates)
+    return participants(world.facts(PREFLIGHT), candidates)
 
 
 def conf(world: World, old: str, new: str) -> None:

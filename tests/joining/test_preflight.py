@@ -12,7 +12,8 @@ from pvefleet.cluster.standing_checks import members, standing
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Severity
 from pvefleet.core.node import CommandResult
-from pvefleet.facts.section import Section
+from pvefleet.facts.ha import HA
+from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.joining import preflight
 from pvefleet.joining.participants import completed, participants
@@ -42,7 +43,7 @@ class Site:
         return Candidate(name, links, votes)
 
     def report(self, *names: str) -> PreflightReport:
-        facts = self.world.facts(Section.PREFLIGHT, Section.HA)
+        facts = self.world.facts(PREFLIGHT, HA)
         chosen = [self.candidate(name) for name in names or self.newcomers]
         return preflight_report(facts, chosen, completed(facts, self.network.look(participants(facts, chosen))))
 
@@ -194,7 +195,7 @@ def test_every_finding_has_its_case() -> None:
 def test_where_nobody_comes_the_members_are_looked_at_among_themselves() -> None:
     site = Site(newcomers=())
     site.network.closed.add(("pve02", 22))
-    facts = site.world.facts(Section.PREFLIGHT)
+    facts = site.world.facts(PREFLIGHT)
     report = preflight_report(facts, [], completed(facts, site.network.look(participants(facts, []))))
     assert [(one.code, one.subject) for one in report.findings if one.code != KEYS] == [("PFL-E-0025", "pve02")]
 
@@ -207,7 +208,7 @@ def test_a_node_without_a_storage_cfg_has_the_storage_local_and_loses_none() -> 
 
 def test_a_failure_of_the_acceptance_suite_is_a_finding() -> None:
     site = Site()
-    facts, chosen = site.world.facts(Section.PREFLIGHT), [site.candidate(NEW)]
+    facts, chosen = site.world.facts(PREFLIGHT), [site.candidate(NEW)]
     tests = [
         SuiteTest(NEW, "it has no guests", SuiteOutcome.FAILED, "100.conf"),
         SuiteTest(NEW, "its clock is ours", SuiteOutcome.PASSED, ""),
@@ -271,7 +272,7 @@ def test_the_watchdog_that_the_first_join_will_ask_about_is_told_before_the_clus
 def test_a_newcomer_has_an_address_of_its_own_on_each_link_of_the_cluster(
     links: tuple[tuple[int, str], ...], subjects: list[str]
 ) -> None:
-    found = preflight.findings(Site().world.facts(Section.PREFLIGHT), joiners=[Candidate(NEW, links)])
+    found = preflight.findings(Site().world.facts(PREFLIGHT), joiners=[Candidate(NEW, links)])
     assert [(one.code, one.subject) for one in found] == [("PFL-E-0011", subject) for subject in subjects]
 
 
@@ -335,7 +336,7 @@ def test_the_second_node_of_a_cluster_is_a_risk_that_can_be_taken_later_ones_are
 
 def test_a_newcomer_with_too_many_votes_would_cost_the_cluster_its_quorum() -> None:
     site = Site(World(2))
-    found = preflight.findings(site.world.facts(Section.PREFLIGHT), joiners=[site.candidate(NEW, votes=3)])
+    found = preflight.findings(site.world.facts(PREFLIGHT), joiners=[site.candidate(NEW, votes=3)])
     assert [(one.code, one.subject) for one in found] == [("PFL-E-0023", NEW)]
 
 
@@ -352,13 +353,13 @@ def test_where_there_is_no_cluster_the_first_node_would_begin_it_and_may_have_gu
 
 def test_a_join_needs_a_cluster() -> None:
     site = Site(World(0))
-    found = preflight.findings(site.world.facts(Section.PREFLIGHT), joiners=[site.candidate(NEW)])
+    found = preflight.findings(site.world.facts(PREFLIGHT), joiners=[site.candidate(NEW)])
     assert [one.code for one in found] == ["PFL-E-0001"]
 
 
 def test_a_cluster_is_begun_once() -> None:
     site = Site()
-    found = preflight.founding(site.world.facts(Section.PREFLIGHT), founder=site.candidate(NEW))
+    found = preflight.founding(site.world.facts(PREFLIGHT), founder=site.candidate(NEW))
     assert [one.code for one in found] == ["PFL-E-0003"]
 
 
@@ -371,7 +372,7 @@ def test_no_cluster_is_begun_beside_nodes_that_may_be_in_one() -> None:
 
     assert site.found(NEW) == [("PFL-E-0037", "pve01"), ("PFL-E-0037", "pve02"), *[("OUT-W-0002", "pve02")] * 2]
     assert site.report(NEW).exit_code is ExitCode.CRITICAL
-    found = preflight.founding(site.world.facts(Section.PREFLIGHT), founder=site.candidate(NEW))
+    found = preflight.founding(site.world.facts(PREFLIGHT), founder=site.candidate(NEW))
     assert [(one.code, one.subject, one.acceptable) for one in found] == [
         ("PFL-E-0037", "pve01", True),
         ("PFL-E-0037", "pve02", True),
@@ -402,7 +403,7 @@ def test_a_silent_node_that_is_to_join_is_named_once() -> None:
 def test_how_a_node_stands_to_the_cluster_that_lists_it(spoil: Spoil, stands: Standing) -> None:
     site = Site()
     spoil(site)
-    facts = site.world.facts(Section.PREFLIGHT)
+    facts = site.world.facts(PREFLIGHT)
     assert standing(facts, NEW) is stands
     assert standing(facts, "pve01") is Standing.MEMBER
 

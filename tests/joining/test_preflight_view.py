@@ -7,7 +7,7 @@ import io
 import pytest
 
 from pvefleet.cluster.preflight import Candidate
-from pvefleet.facts.section import Section
+from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.joining.participants import completed, participants
 from pvefleet.joining.preflight_report import preflight_report
 from tests.support.network import Network
@@ -20,7 +20,7 @@ def text(count: int, network: Network, width: int = 80) -> str:
     world = World(count - 1)
     name = f"pve{count:02d}"
     world.newcomer(name)
-    facts = world.facts(Section.PREFLIGHT)
+    facts = world.facts(PREFLIGHT)
     chosen = [Candidate(name, ((0, f"10.77.0.{count}"), (1, f"10.78.0.{count}")))]
     report = preflight_report(facts, chosen, completed(facts, network.look(participants(facts, chosen))))
     out = io.StringIO()

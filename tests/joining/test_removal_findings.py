@@ -10,7 +10,12 @@ import pytest
 
 from pvefleet.core.evidence import Level, Proof
 from pvefleet.core.finding import Finding
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.mentions import MENTIONS
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.zfs import ZFS
 from pvefleet.findings import removal
 from pvefleet.findings.catalogue import kind_of, kinds_in
 from pvefleet.joining.removal_findings import removal_findings
@@ -20,12 +25,12 @@ from tests.support.ha_world import HaWorld
 from tests.support.replication_world import STORAGES
 
 SECTIONS = (
-    Section.HA,
-    Section.GUESTS,
-    Section.MENTIONS,
-    Section.REPLICATION,
-    Section.GUEST_CONFIGS,
-    Section.ZFS,
+    HA,
+    GUESTS,
+    MENTIONS,
+    REPLICATION,
+    GUEST_CONFIGS,
+    ZFS,
 )
 ALWAYS = {"REM-W-0006"}
 """What a removal of a node that has the cluster's files says in any case."""

@@ -6,14 +6,18 @@ from collections.abc import Callable
 
 import pytest
 
-from pvefleet.facts.section import Section
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.findings import separation as catalogue
 from pvefleet.findings.catalogue import kinds_in
 from pvefleet.joining.separation import may_go, separation_findings
 from tests.support.guest_world import GuestWorld, archive
 from tests.support.ha_world import HaWorld
 
-SECTIONS = (Section.GUESTS, Section.HA, Section.PREFLIGHT, Section.TASKS)
+SECTIONS = (GUESTS, HA, PREFLIGHT, TASKS)
 NODE = "pve03"
 
 Spoil = Callable[[HaWorld], object]
@@ -168,7 +172,7 @@ def with_guest(mine: str | None, theirs: str | None) -> Configured:
 def test_a_configuration_goes_only_where_the_cluster_was_seen_to_have_that_guest(
     mine: str | None, theirs: str | None, proven: bool
 ) -> None:
-    facts = with_guest(mine, theirs).facts(*SECTIONS, Section.GUEST_CONFIGS)
+    facts = with_guest(mine, theirs).facts(*SECTIONS, GUEST_CONFIGS)
 
     found = [one for one in separation_findings(facts, NODE) if one.code == "SEP-E-0009"]
 

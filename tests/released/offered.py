@@ -14,7 +14,7 @@ from pvefleet.app.registry import PROCEDURES
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import ExitCode
 from pvefleet.engine.drive import Phase
-from pvefleet.facts.section import Section
+from pvefleet.facts.section import all_sections
 from pvefleet.findings.catalogue import CATALOGUE
 from tests.parsers.cases import understood
 
@@ -34,7 +34,7 @@ def names() -> Iterator[str]:
     yield from (f"exit code {one.value}: {one.name}" for one in ExitCode)
     yield from (f"finding {one.code}" for one in CATALOGUE)
     yield from (f"procedure {name}" for name in PROCEDURES)
-    yield from (f"section {name}" for name in Section)
+    yield from (f"section {name}" for name in all_sections().values())
     yield from (f"state of a run {name}" for name in RunState)
     yield from (f"phase of a step {name}" for name in Phase)
 

@@ -20,7 +20,7 @@ from lab.pve.pmxcfs.memdb import Memdb
 from lab.pve.pmxcfs.store import Store
 from pvefleet.engine.backups import program
 from pvefleet.facts import recording
-from pvefleet.facts.section import Section
+from pvefleet.facts.guests import GUESTS
 from pvefleet.logs import command as logs
 from pvefleet.runbooks import proofs_command
 from pvefleet.runbooks.drill import Proof
@@ -62,7 +62,7 @@ def _write(path: Path, text: str) -> None:
 def _record(folder: Path) -> None:
     """Record a genuine look at a cluster, and journals of which one node gave none."""
     genuine = ROOT / "docs/recordings/pve02-dead"
-    recording.save(recording.load(genuine, frozenset({Section.GUESTS})), folder / "recording")
+    recording.save(recording.load(genuine, frozenset({GUESTS})), folder / "recording")
     now = journals_of_nodes.NOW
     nodes = (
         journals_of_nodes.Journal("pve01", 0.0, [(now - 30, "first"), (now - 10, "third")]),

@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 
 from parsers import guest_conf, storage_cfg
+from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.guests.replication_cover import replicated_volumes
 from pvefleet.replication.checks import replication_report
@@ -153,7 +155,7 @@ def test_without_the_guests_configurations_nothing_is_concluded() -> None:
     world.vm(100, "pve01", "scsi0: local-lvm:vm-100-disk-0\n")
     world.job("100-0", "pve02")
 
-    assert replication_report(world.facts(Section.REPLICATION)).findings == ()
+    assert replication_report(world.facts(REPLICATION)).findings == ()
 
 
 def ha_world() -> CoverWorld:
@@ -166,7 +168,7 @@ def ha_world() -> CoverWorld:
 def test_ha_without_a_rule_may_pick_a_node_without_a_copy() -> None:
     world = ha_world()
 
-    report = replication_report(world.replication(Section.HA))
+    report = replication_report(world.replication(HA))
 
     assert [(one.code, one.subject) for one in report.findings] == [("REP-W-0020", "vm:100")]
     assert report.findings[0].message == "HA may move vm:100 to a node that has no replica of its disks: pve03"
@@ -176,7 +178,7 @@ def test_a_strict_rule_over_source_and_target_keeps_ha_to_where_copies_are() -> 
     world = ha_world()
     world.node_affinity("near", "vm:100", "pve01,pve02", strict=True)
 
-    assert codes(world, Section.HA) == []
+    assert codes(world, HA) == []
 
 
 @pytest.mark.parametrize(
@@ -186,7 +188,7 @@ def test_a_strict_rule_to_keep_away_leaves_ha_the_other_nodes(nodes: str, found:
     world = ha_world()
     world.node_affinity("away", "vm:100", nodes, strict=True, more="\taffinity negative\n")
 
-    assert codes(world, Section.HA) == found
+    assert codes(world, HA) == found
 
 
 def test_a_strict_rule_for_a_guest_that_it_is_kept_with_holds_it_too() -> None:
@@ -195,28 +197,28 @@ def test_a_strict_rule_for_a_guest_that_it_is_kept_with_holds_it_too() -> None:
     world.node_affinity("near", "vm:101", "pve01,pve02", strict=True)
     world.resource_affinity("together", "positive", "vm:100,vm:101")
 
-    assert codes(world, Section.HA) == []
+    assert codes(world, HA) == []
 
 
 def test_a_rule_that_only_prefers_does_not() -> None:
     world = ha_world()
     world.node_affinity("near", "vm:100", "pve01,pve02")
 
-    assert codes(world, Section.HA) == [("REP-W-0020", "vm:100")]
+    assert codes(world, HA) == [("REP-W-0020", "vm:100")]
 
 
 def test_a_strict_rule_that_allows_a_node_without_a_copy_does_not_either() -> None:
     world = ha_world()
     world.node_affinity("wrong", "vm:100", "pve01,pve03", strict=True)
 
-    assert codes(world, Section.HA) == [("REP-W-0020", "vm:100")]
+    assert codes(world, HA) == [("REP-W-0020", "vm:100")]
 
 
 def test_copies_everywhere_satisfy_any_choice() -> None:
     world = ha_world()
     world.job("100-1", "pve03")
 
-    assert codes(world, Section.HA) == []
+    assert codes(world, HA) == []
 
 
 def test_a_guest_of_ha_without_a_job_is_not_this_ones_business() -> None:
@@ -225,7 +227,7 @@ def test_a_guest_of_ha_without_a_job_is_not_this_ones_business() -> None:
     world.add("vm:100", "pve01")
     world.job("101-0", "pve02")
 
-    assert codes(world, Section.HA) == []
+    assert codes(world, HA) == []
 
 
 def test_groups_of_older_clusters_count_where_rules_are_not_read() -> None:
@@ -234,8 +236,8 @@ def test_groups_of_older_clusters_count_where_rules_are_not_read() -> None:
         node.version = "8.4.1"
     world.ha.resources = "vm: 100\n\tgroup near\n\tstate started\n\n"
     world.group("near", "pve01,pve02", more="\trestricted 1\n")
-    assert codes(world, Section.HA) == []
+    assert codes(world, HA) == []
 
     world.ha.groups = None
     world.group("near", "pve01,pve02")
-    assert codes(world, Section.HA) == [("REP-W-0020", "vm:100")]
+    assert codes(world, HA) == [("REP-W-0020", "vm:100")]

@@ -13,7 +13,7 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Procedure
-from pvefleet.facts.section import Section
+from pvefleet.facts.replication import REPLICATION
 from pvefleet.guests.replication_jobs import JobSettings, absent
 from pvefleet.replication.replication_change import DisableJob, EnableJob, UpdateJob
 from pvefleet.replication.replication_create import CreateJob
@@ -289,7 +289,7 @@ def test_what_nobody_would_ever_remove_is_refused(stage: Stage, dead: str, how: 
 def test_while_it_is_removed_the_error_that_keeps_it_there_is_told(stage: Stage) -> None:
     world_of(stage).states["pve01"]["100"]["local/pve02"] |= {"fail_count": 2, "error": "dataset is busy\nand more"}
 
-    told = absent(stage.world.facts(Section.REPLICATION), jobs=("100-0",))
+    told = absent(stage.world.facts(REPLICATION), jobs=("100-0",))
 
     assert told.why == "replication job 100-0 still exists: dataset is busy"
 

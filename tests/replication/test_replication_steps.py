@@ -14,6 +14,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.guests.replication_jobs import disabled, enabled
 from pvefleet.replication.replication_steps import READS, disable_step, enable_step
@@ -70,7 +71,7 @@ def start(process: Process) -> RunReport:
 
 
 def facts(stage: Stage) -> ClusterFacts:
-    return stage.world.facts(Section.REPLICATION)
+    return stage.world.facts(REPLICATION)
 
 
 def test_a_job_is_disabled_for_the_time_and_enabled_again(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from parsers import guest_conf, guest_listsnapshot
 from pvefleet.core.errors import ExitCode, UnreachableReason
-from pvefleet.facts.section import Section
+from pvefleet.facts.zfs import SNAPSHOT_SIZES
 from pvefleet.guests.selector import parse
 from pvefleet.snapshots.checks import snapshot_list, tree
 from pvefleet.snapshots.report import GuestSnapshots, SnapshotListReport, SnapshotOrigin, SnapshotState
@@ -46,7 +46,7 @@ def test_the_size_is_that_on_all_disks_of_the_owner_with_the_memory_and_unknown_
     world.pools.snapshot("vm-1001-disk-0", "two", 5, "pve01")
 
     def sizes() -> dict[str, int | None]:
-        (guest,) = snapshot_list(world.listing(Section.SNAPSHOT_SIZES), parse("@all")).guests
+        (guest,) = snapshot_list(world.listing(SNAPSHOT_SIZES), parse("@all")).guests
         return {one.name: one.bytes for one in guest.snapshots or ()}
 
     assert sizes() == {"one": 6 << 20, "two": None}

@@ -7,7 +7,9 @@ from typing import Any
 import pytest
 
 from pvefleet.core.errors import ExitCode
-from pvefleet.facts.section import Section
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.volumes import VOLUMES
+from pvefleet.facts.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.guests.selector import parse
 from pvefleet.snapshots.orphans import orphans
 from pvefleet.snapshots.report import OrphansReport
@@ -28,7 +30,7 @@ def world() -> ReplicationWorld:
 
 
 def found(made: ReplicationWorld, selector: str = "@all") -> OrphansReport:
-    sections = (Section.REPLICATION, Section.ZFS, Section.SNAPSHOT_SIZES, Section.VOLUMES)
+    sections = (REPLICATION, ZFS, SNAPSHOT_SIZES, VOLUMES)
     return orphans(made.listing(*sections), parse(selector))
 
 

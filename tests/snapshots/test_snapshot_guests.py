@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from pvefleet.facts.section import Section
+from pvefleet.facts.replication import REPLICATION_CONFIG
+from pvefleet.facts.zfs import ZFS
 from pvefleet.snapshots.snapshot_guests import apart
 from tests.support.replication_world import ReplicationWorld
 
@@ -14,7 +15,7 @@ def said(storage: str, *with_ram: int) -> str:
         made.vm(vmid, "pve01", f"{disk}parent: live\n\n[live]\n{disk}snaptime: {1_794_999_000 + vmid}\n")
         # The disks of 101 followed a minute after those of 100.
         made.pools.snapshot(f"vm-{vmid}-disk-0", "live", 600 - 60 * (vmid - 100), "pve01")
-    facts = made.listing(Section.ZFS, Section.REPLICATION_CONFIG)
+    facts = made.listing(ZFS, REPLICATION_CONFIG)
     return apart(facts, (100, 101), name="live", with_ram=with_ram).partition(",")[0]
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.facts.section import Section
+from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.snapshots.snapshot_obstacles import impossible
 from tests.support.replication_world import ReplicationWorld
@@ -13,7 +13,7 @@ from tests.support.replication_world import ReplicationWorld
 def why(kind: str, line: str, *, ram: bool = False) -> str:
     world = ReplicationWorld(3)
     (world.vm if kind == "qemu" else world.ct)(100, "pve01", f"{line}\n", status="running")
-    facts = world.listing(Section.REPLICATION_CONFIG)
+    facts = world.listing(REPLICATION_CONFIG)
     return impossible(facts, guest_inventory(facts).guests, ram=ram).get(100, "")
 
 

@@ -7,14 +7,17 @@ from collections.abc import Callable
 import pytest
 
 from pvefleet.core.errors import ExitCode, UsageError
-from pvefleet.facts.section import Section
+from pvefleet.facts.certificates import CERTIFICATES
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.health import HEALTH
 from pvefleet.status.check import check_report
 from pvefleet.status.check_report import CheckReport, NagiosCode, Waiver, nagios_report, nagios_unknown
 from tests.support.certificates import AUTHORITY, NODE, shown
 from tests.support.ha_world import HaWorld
 from tests.support.world import NOW, World
 
-SECTIONS = (Section.GUESTS, Section.HEALTH, Section.CERTIFICATES)
+SECTIONS = (GUESTS, HEALTH, CERTIFICATES)
 
 
 def check(world: World, **options: object) -> CheckReport:
@@ -82,7 +85,7 @@ def test_each_cause_is_one_finding(break_it: Callable[[World], None], expected: 
 
 
 def of_services(world: HaWorld) -> list[tuple[str, str]]:
-    facts = world.facts(*SECTIONS, Section.HA)
+    facts = world.facts(*SECTIONS, HA)
     return [(one.code, one.subject) for one in check_report(facts, only=["SVC"]).findings]
 
 
@@ -227,6 +230,6 @@ def test_the_monitoring_line() -> None:
 
 
 def test_health_that_was_not_asked_for_is_not_judged() -> None:
-    report = check_report(World(3).facts(Section.GUESTS))
+    report = check_report(World(3).facts(GUESTS))
 
     assert report.findings == ()

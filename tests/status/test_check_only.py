@@ -5,16 +5,28 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.core.errors import ExitCode
-from pvefleet.facts.section import Section
+from pvefleet.facts.black_box import BLACK_BOX
+from pvefleet.facts.ceph import CEPH
+from pvefleet.facts.certificates import CERTIFICATES
+from pvefleet.facts.corosync import REACH
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.health import HEALTH
+from pvefleet.facts.held_run import RUNS
+from pvefleet.facts.next_boot import NEXT_BOOT
+from pvefleet.facts.preflight import PREFLIGHT
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.room import ROOM
 from pvefleet.status.check import check_report
 from pvefleet.status.check_report import Waiver
 from pvefleet.status.check_sources import AREAS
 from tests.support.world import World
 
 SECTIONS = (
-    *(Section.REACH, Section.HEALTH, Section.CERTIFICATES, Section.RUNS, Section.NEXT_BOOT, Section.CEPH),
-    *(Section.GUESTS, Section.GUEST_CONFIGS, Section.HA, Section.REPLICATION, Section.BLACK_BOX),
-    *(Section.ROOM, Section.PREFLIGHT),
+    *(REACH, HEALTH, CERTIFICATES, RUNS, NEXT_BOOT, CEPH),
+    *(GUESTS, GUEST_CONFIGS, HA, REPLICATION, BLACK_BOX),
+    *(ROOM, PREFLIGHT),
 )
 TIMEOUT = (124, "", "")
 UNREAD = ("OUT-W-0002", "pve02")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 
-from pvefleet.facts.section import Section
+from pvefleet.facts.database import DATABASE
 from pvefleet.status.compare import CompareReport, Undone, compare_report
 from tests.support.presented import present
 from tests.support.world import NOW, World
@@ -28,7 +28,7 @@ def parted(ours: tuple[tuple[str, int, int], ...], of_pve02: tuple[tuple[str, in
 
 
 def report(world: World, **how: str) -> CompareReport:
-    return compare_report(world.facts(Section.DATABASE, **how))
+    return compare_report(world.facts(DATABASE, **how))
 
 
 def codes(found: CompareReport) -> list[tuple[str, str]]:

@@ -16,8 +16,14 @@ from pvefleet.core.errors import ExitCode, TimedOut
 from pvefleet.core.inventory import Policy
 from pvefleet.core.node import CommandResult
 from pvefleet.facts import cluster, recording
+from pvefleet.facts.certificates import CERTIFICATES
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section, all_sections
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.health import HEALTH
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.room import ROOM
+from pvefleet.facts.section import all_sections
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.waiting import Waiting
 from pvefleet.status.check import check_report
@@ -26,7 +32,7 @@ from tests.support.fleets import Wired, fleet_of
 from tests.support.scenarios.findings_one_cause import cluster as cluster_with_guests
 from tests.support.world import World
 
-SECTIONS = (Section.GUESTS, Section.HEALTH, Section.CERTIFICATES, Section.HA, Section.REPLICATION, Section.ROOM)
+SECTIONS = (GUESTS, HEALTH, CERTIFICATES, HA, REPLICATION, ROOM)
 OVERLOADED = "2 37.77 36 99.10 0.00"
 BUSY = "2 6.00 6 80.00 0.00"
 IDLE_WITH_PROCESSES_IN_STATE_D = "2 41.20 0 0.00 0.00"
@@ -89,13 +95,13 @@ def test_sources_that_miss_the_extended_timeout_give_one_finding_about_the_load(
 @pytest.mark.parametrize("names", [("pve01",), ("pve02",), ("pve01", "pve02", "pve03")])
 def test_overload_adds_only_the_load_finding_to_a_cluster_with_ha_and_replication(names: tuple[str, ...]) -> None:
     world = cluster_with_guests()
-    before = codes(check_report(world.facts(*Section)))
+    before = codes(check_report(world.facts(*all_sections().values())))
     for name in names:
         world[name].load = OVERLOADED
         world[name].delays = {source.name: 999 for section in all_sections().values() for source in section.sources}
         world[name].delays["pmxcfs"] = 999
 
-    after = codes(check_report(world.facts(*Section)))
+    after = codes(check_report(world.facts(*all_sections().values())))
 
     assert [found for found in after if found not in before] == [("NOD-W-0015", name) for name in names]
 

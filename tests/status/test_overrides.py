@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from pvefleet.cluster.status import Override, OverrideKind, StatusReport
-from pvefleet.facts.section import Section
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION
 from pvefleet.status.checks import status_report
 from tests.support.ha_world import HaWorld
 from tests.support.replication_world import ReplicationWorld
@@ -11,7 +13,7 @@ from tests.support.world import World
 
 
 def of_ha(world: HaWorld) -> StatusReport:
-    return status_report(world.facts(Section.GUESTS, Section.HA))
+    return status_report(world.facts(GUESTS, HA))
 
 
 def test_a_cluster_as_it_should_be_has_none() -> None:
@@ -55,9 +57,9 @@ def test_disarmed_ha_and_a_node_in_maintenance() -> None:
 def test_one_disabled_job_and_several() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", disable=True)
-    only = status_report(world.facts(Section.GUESTS, Section.REPLICATION)).overrides
+    only = status_report(world.facts(GUESTS, REPLICATION)).overrides
     world.job("101-0", "pve03", disable=True)
-    both = status_report(world.facts(Section.GUESTS, Section.REPLICATION)).overrides
+    both = status_report(world.facts(GUESTS, REPLICATION)).overrides
 
     assert only == (
         Override(OverrideKind.REPLICATION_DISABLED, ("100-0",), "replication job 100-0 to pve02 is disabled"),

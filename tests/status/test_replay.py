@@ -10,7 +10,11 @@ import pytest
 from pvefleet.app.on_node import replayed
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.facts import cluster, recording
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.section import all_sections
 from pvefleet.fleet.environment import Environment
 from pvefleet.guests.guest_list import guest_list
 from pvefleet.guests.list_command import list_guests
@@ -22,7 +26,7 @@ from pvefleet.status.checks import status_report
 from tests.support.replication_world import HOUR
 from tests.support.scenarios.status_replay import REPORTS, Cluster, printed
 
-EVERYTHING = frozenset(Section)
+EVERYTHING = frozenset(all_sections().values())
 
 
 def troubled() -> Cluster:
@@ -45,7 +49,7 @@ def troubled() -> Cluster:
 
 @pytest.mark.parametrize("command", REPORTS)
 def test_a_report_of_a_recording_is_the_report_itself(command: str, tmp_path: Path) -> None:
-    look = troubled().look(*Section)
+    look = troubled().look(*all_sections().values())
     recording.save(look, tmp_path / "rec")
 
     again = cluster.assemble(recording.load(tmp_path / "rec", EVERYTHING))
@@ -59,7 +63,7 @@ def fleet_of(folder: Path) -> Any:
 
 
 def test_the_nodes_that_were_named_are_those_of_the_replay(tmp_path: Path) -> None:
-    look = troubled().look(Section.GUESTS, Section.GUEST_CONFIGS)
+    look = troubled().look(GUESTS, GUEST_CONFIGS)
     recording.save(look, tmp_path / "rec", named=["pve02"])
 
     again = list_guests(fleet_of(tmp_path / "rec"), "@all")
@@ -72,7 +76,7 @@ def test_a_replay_shows_the_jobs_of_the_guests_that_are_asked_for(tmp_path: Path
     world = Cluster(3)
     world.job("100-0", "pve02")
     world.job("101-0", "pve02")
-    recording.save(world.look(Section.REPLICATION, Section.GUEST_CONFIGS, Section.HA), tmp_path / "rec")
+    recording.save(world.look(REPLICATION, GUEST_CONFIGS, HA), tmp_path / "rec")
 
     report = list_copies(fleet_of(tmp_path / "rec"), "101", problems=False)
 
@@ -82,10 +86,10 @@ def test_a_replay_shows_the_jobs_of_the_guests_that_are_asked_for(tmp_path: Path
 def test_the_policy_that_held_then_holds_again(tmp_path: Path) -> None:
     world = Cluster(3)
     world.job("100-0", "pve02", schedule="0/4:00", synced=2 * HOUR)
-    recording.save(world.look(Section.REPLICATION), tmp_path / "rec", rpo_seconds=HOUR)
+    recording.save(world.look(REPLICATION), tmp_path / "rec", rpo_seconds=HOUR)
 
     fleet = fleet_of(tmp_path / "rec")
-    report = replication_report(fleet.facts(Section.REPLICATION), rpo_seconds=fleet.policy.rpo_seconds)
+    report = replication_report(fleet.facts(REPLICATION), rpo_seconds=fleet.policy.rpo_seconds)
 
     assert "REP-W-0012" in {one.code for one in report.findings}
 
@@ -93,7 +97,7 @@ def test_the_policy_that_held_then_holds_again(tmp_path: Path) -> None:
 def test_the_whole_log_of_one_job_is_kept_beside_the_look(tmp_path: Path) -> None:
     world = Cluster(3)
     world.job("100-0", "pve02", log="start replication job\nend replication job")
-    recording.save(world.look(Section.REPLICATION), tmp_path / "rec")
+    recording.save(world.look(REPLICATION), tmp_path / "rec")
     whole = "".join(f"2026-11-18 12:00:01 100-0: line {n}\n" for n in range(50)).encode()
     recording.add(tmp_path / "rec", "pve01", "replication-log-100-0", whole)
 
@@ -103,7 +107,7 @@ def test_the_whole_log_of_one_job_is_kept_beside_the_look(tmp_path: Path) -> Non
 
 
 def test_a_recording_of_an_older_version_lacks_a_source_and_says_so(tmp_path: Path) -> None:
-    look = Cluster(2).look(Section.GUESTS)
+    look = Cluster(2).look(GUESTS)
     for outcome in look.outcomes:
         assert outcome.value is not None
         outcome.value.answers.by_name.pop("members")  # type: ignore[attr-defined]

@@ -7,7 +7,10 @@ import io
 import pytest
 
 from pvefleet.core.subject import same_subject
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION
 from pvefleet.status.check import check_report
 from pvefleet.status.check_report import CheckReport, Waiver
 from tests.support.ha_world import HaWorld
@@ -27,7 +30,7 @@ def check(vmids: list[int], *subjects: str, code: str = BOUND, expires: str = "2
     for vmid in vmids:
         world.vm(vmid, "pve01", f"scsi0: local-zfs:vm-{vmid}-disk-0,size=4G\n", status="running")
         world.add(f"vm:{vmid}", "pve01")
-    facts = world.facts(Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION)
+    facts = world.facts(HA, GUESTS, GUEST_CONFIGS, REPLICATION)
     return check_report(facts, waivers=[Waiver(code, subject, "ops", "a reason", expires) for subject in subjects])
 
 

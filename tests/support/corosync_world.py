@@ -8,7 +8,8 @@ from functools import lru_cache
 from parsers import corosync_conf
 from pvefleet.cluster.timers import configured
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.corosync import SETTINGS
+from pvefleet.facts.ha import HA
 from tests.support.ha_world import HaWorld
 from tests.support.world import WorldNode
 
@@ -115,7 +116,7 @@ class CorosyncWorld(HaWorld):
 
     def corosync_facts(self) -> ClusterFacts:
         """What ``cluster.corosync`` reads."""
-        return self.facts(Section.HA, Section.SETTINGS)
+        return self.facts(HA, SETTINGS)
 
     def _quorum(self, node: WorldNode) -> tuple[int, str, str]:
         code, text, said = super()._quorum(node)

@@ -5,21 +5,28 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.departure import EVIDENCE
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.mentions import MENTIONS
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.room import ROOM
+from pvefleet.facts.zfs import ZFS
 from tests.support.ha_world import HaWorld
 from tests.support.replication_world import ReplicationWorld
 from tests.support.world import NOW
 
 SECTIONS = frozenset(
     {
-        Section.GUESTS,
-        Section.GUEST_CONFIGS,
-        Section.REPLICATION,
-        Section.HA,
-        Section.ZFS,
-        Section.ROOM,
-        Section.MENTIONS,
-        Section.EVIDENCE,
+        GUESTS,
+        GUEST_CONFIGS,
+        REPLICATION,
+        HA,
+        ZFS,
+        ROOM,
+        MENTIONS,
+        EVIDENCE,
     }
 )
 """What a failover looks at."""

@@ -14,7 +14,8 @@ from pvefleet.core.node import Outcome
 from pvefleet.facts import cluster as cluster_facts
 from pvefleet.facts import second_look
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import EVERYTHING
+from pvefleet.facts.guest_configs import EVERYTHING, GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.section import Section
 from tests.support.pools import Pools
 from tests.support.world import World, WorldNode, _Scripted
@@ -90,7 +91,7 @@ class GuestWorld(World):
 
     def listing(self, *sections: Section, here: str = "", states: bool = True, second: bool = True) -> ClusterFacts:
         """Read guests as the tool does, with the second look where it is needed."""
-        wanted = [Section.GUEST_CONFIGS, *([Section.GUESTS] if states else []), *sections]
+        wanted = [GUEST_CONFIGS, *([GUESTS] if states else []), *sections]
         look = self.look(*wanted, here=here)
         facts = cluster_facts.assemble(look)
 

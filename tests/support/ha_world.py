@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.ha import HA, HA_HISTORY
 from pvefleet.facts.section import Section
 from tests.support.world import NOW, World, WorldNode
 
@@ -147,7 +148,7 @@ class HaWorld(World):
 
     def ha_facts(self, *sections: Section, here: str = "") -> ClusterFacts:
         """Read the cluster with HA and its history."""
-        return self.facts(Section.HA, Section.HA_HISTORY, *sections, here=here)
+        return self.facts(HA, HA_HISTORY, *sections, here=here)
 
     def _ha_files(self, node: WorldNode) -> tuple[int, str, str]:
         ha = self.copies.get(node.name, self.ha)

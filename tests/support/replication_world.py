@@ -9,6 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
 from tests.support.guest_world import GuestWorld
 from tests.support.world import NOW, WorldNode
@@ -119,7 +121,7 @@ class ReplicationWorld(GuestWorld):
 
     def replication(self, *sections: Section, here: str = "") -> ClusterFacts:
         """Read the cluster with replication and the guests' configurations."""
-        return self.facts(Section.REPLICATION, Section.GUEST_CONFIGS, *sections, here=here)
+        return self.facts(REPLICATION, GUEST_CONFIGS, *sections, here=here)
 
     def _replication_cfg(self, node: WorldNode) -> tuple[int, str, str]:
         text = self.cfgs.get(node.name, self.cfg)

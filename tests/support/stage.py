@@ -19,8 +19,10 @@ from pvefleet.core.errors import NodeError, Unreachable, UnreachableReason
 from pvefleet.core.evidence import Proof
 from pvefleet.core.node import CommandResult, Node, Outcome
 from pvefleet.engine.run_context import RunContext
+from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.qnetd import QnetdFacts
+from pvefleet.facts.departure import EVIDENCE
+from pvefleet.facts.qnetd import QNETD, QnetdFacts
 from pvefleet.facts.section import Login, Reads, Section
 from tests.support.waiting import HANGS
 from tests.support.world import NOW, World, _Scripted
@@ -39,7 +41,7 @@ def facts_of(world: World, sections: frozenset[Section]) -> ClusterFacts:
     if key not in _FACTS:
         while len(_FACTS) >= _KEPT:
             del _FACTS[next(iter(_FACTS))]
-        _FACTS[key] = world.facts(*(sections or {Section.BASE}))
+        _FACTS[key] = world.facts(*(sections or {BASE}))
     return _FACTS[key]
 
 
@@ -227,9 +229,9 @@ class Process:
         facts = facts_of(self.stage.world, frozenset(one for one in reads if isinstance(one, Section)))
         logins = {one.node for one in reads if isinstance(one, Login)}
         facts = replace(facts, logins=tuple(one for one in self.stage.logins if one[0] in logins))
-        if Section.QNETD in reads:
+        if QNETD in reads:
             facts = replace(facts, qnetd=self.stage.qnetd())
-        return replace(facts, proofs=self.stage.proofs) if Section.EVIDENCE in reads else facts
+        return replace(facts, proofs=self.stage.proofs) if EVIDENCE in reads else facts
 
     def _on_nodes(self, work: Callable[[Node], T], nodes: Sequence[Node], seconds: float) -> tuple[Outcome[T], ...]:
         return tuple(self._outcome(work, node) for node in nodes)

@@ -12,8 +12,8 @@ import pytest
 from pvefleet.core.finding import Finding
 from pvefleet.core.node import Node
 from pvefleet.facts import cluster
+from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster import FactsScript, NodeReading
-from pvefleet.facts.section import Section
 from pvefleet.facts.sources import Answer
 from tests.support import stage
 
@@ -62,7 +62,7 @@ class Timeouts:
 
         monkeypatch.setattr(cluster, "read_node", read)
         # A stage reuses the facts of a cluster that has not changed.
-        monkeypatch.setattr(stage, "facts_of", lambda world, sections: world.facts(*(sections or {Section.BASE})))
+        monkeypatch.setattr(stage, "facts_of", lambda world, sections: world.facts(*(sections or {BASE})))
         return self
 
     def each(self) -> Iterator[Timeout]:

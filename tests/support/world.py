@@ -13,6 +13,8 @@ from pvefleet.core.inventory import Endpoint, NodeEntry
 from pvefleet.core.node import CommandResult, Outcome
 from pvefleet.facts import cluster as cluster_facts
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.corosync import REACH
+from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.section import Section, all_sections
 from tests.support.device import Device
 from tests.support.usual_answers import UsualAnswers
@@ -140,7 +142,7 @@ class World(UsualAnswers):
 
         return cluster_facts.look_at(
             entries,
-            cluster_facts.question(*(sections or (Section.REACH, Section.GUESTS))),
+            cluster_facts.question(*(sections or (REACH, GUESTS))),
             fan_out,  # type: ignore[arg-type]
             cluster="" if here else self.name,
             taken_at="2026-11-21T03:21:04Z",

@@ -16,8 +16,8 @@ from pvefleet.cluster.timeline import NodeQuorum, QuorumSpell, Span, TimelineRep
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.timeline import moment, spans
 from pvefleet.facts.cluster import assemble
+from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.recording import load
-from pvefleet.facts.section import Section
 from pvefleet.runbooks.drill import READS, Objectives, drill
 from pvefleet.runbooks.drill_report import GuestDrill, Way
 from pvefleet.runbooks.drill_view import drill_page
@@ -107,7 +107,7 @@ def test_the_commands_of_a_fix_are_set_as_code() -> None:
 
 
 def test_the_status_page_has_every_line_and_cell_of_the_terminal() -> None:
-    report = status_report(assemble(load(RECORDINGS / "pve02-dead", frozenset({Section.GUESTS}))))
+    report = status_report(assemble(load(RECORDINGS / "pve02-dead", frozenset({GUESTS}))))
     columns, rows = node_table(report.nodes, detailed=True, qdevice=report.qdevice)
     lines = {title: text.plain for title, text in status_lines(report)}
     cells = [cell if isinstance(cell, str) else cell[0] for row in rows for cell in row]

@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION_CONFIG
+from pvefleet.facts.room import ROOM
 from pvefleet.ha.forecast import Fate
 from pvefleet.ha.what_if_report import WhatIfReport
 from tests.support.ha_world import HaWorld
@@ -27,7 +31,7 @@ def cluster(nodes: int = 3) -> Cluster:
 
 
 def facts(world: Cluster) -> ClusterFacts:
-    sections = (Section.HA, Section.GUESTS, Section.GUEST_CONFIGS, Section.REPLICATION_CONFIG, Section.ROOM)
+    sections = (HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM)
     return world.facts(*sections)
 
 
